@@ -19,7 +19,7 @@ use crate::load::connect;
 use crate::node::Reserved;
 use crate::{Failure, Setup, kafka};
 use links::Links;
-pub(crate) use view::{Led, Phase, STILL_NAMED, View, Watched, watch_over};
+pub(crate) use view::{Led, Phase, View, Watched, watch_over};
 
 /// The nodes' ids.
 pub(crate) const NODES: [i32; 3] = [1, 2, 3];

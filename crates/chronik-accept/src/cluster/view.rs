@@ -21,8 +21,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const SAMPLE: Duration = Duration::from_millis(20);
 /// After a change, for all nodes to tell the same.
 const AGREE_MAX: Duration = Duration::from_secs(1);
-/// How much longer they name a broker that has left (`docs/compatibility.md`).
-pub(crate) const STILL_NAMED: Duration = Duration::from_millis(1200);
 
 /// Brokers, topics and leaders, as one node tells them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -129,35 +127,19 @@ pub(crate) enum Phase {
     /// begins or ceases to answer, is a change.
     Busy,
     /// Nothing has been done to it since then: a node that tells anything anew after [`AGREE_MAX`] is late.
-    Quiet {
-        since: Instant,
-        /// How much longer the list of brokers may take.
-        brokers: Duration,
-    },
+    Quiet { since: Instant },
     /// The watch is to end.
     Over,
 }
 
-/// What all nodes have to tell alike.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Alike {
-    Nothing,
-    Leaders,
-    Everything,
-}
-
 impl Phase {
-    /// What has to be alike in a sample that begins `now`; `changed` is when a node last told anything anew.
-    fn alike(self, changed: Instant, now: Instant) -> Alike {
-        let (since, brokers) = match self {
-            Self::Quiet { since, brokers } => (since, brokers),
-            Self::Busy | Self::Over => (changed, Duration::ZERO),
+    /// Whether nodes have to agree in a sample that begins `now`; `changed` is when one last told anything anew.
+    fn must_agree(self, changed: Instant, now: Instant) -> bool {
+        let since = match self {
+            Self::Quiet { since } => since,
+            Self::Busy | Self::Over => changed,
         };
-        match now.saturating_duration_since(since) {
-            quiet if quiet > AGREE_MAX + brokers => Alike::Everything,
-            quiet if quiet > AGREE_MAX => Alike::Leaders,
-            _ => Alike::Nothing,
-        }
+        now.saturating_duration_since(since) > AGREE_MAX
     }
 }
 
@@ -192,8 +174,8 @@ pub(crate) async fn watch_over(addresses: Vec<String>, phase: watch::Receiver<Ph
             told.extend(agreed.map(|agreed| (lane.address.clone(), agreed)));
         }
         // What was done meanwhile, only those may know that were asked last.
-        if *phase.borrow() == during {
-            watched.take(during.alike(changed, begun), &told);
+        if *phase.borrow() == during && during.must_agree(changed, begun) {
+            watched.take(&told);
         }
         tokio::time::sleep(SAMPLE.saturating_sub(begun.elapsed())).await;
     }
@@ -223,17 +205,12 @@ impl Watched {
         format!("{differing} of {samples}, {changes} changes")
     }
 
-    fn take(&mut self, alike: Alike, told: &[(String, Agreed)]) {
-        if alike == Alike::Nothing || told.len() < 2 {
+    fn take(&mut self, told: &[(String, Agreed)]) {
+        if told.len() < 2 {
             return;
         }
         self.samples += 1;
-        let with_brokers = alike == Alike::Everything;
-        let compared = told.iter().map(|(_, (brokers, leaders))| {
-            let brokers = with_brokers.then_some(brokers);
-            (brokers, leaders)
-        });
-        let different: BTreeSet<_> = compared.collect();
+        let different: BTreeSet<_> = told.iter().map(|(_, agreed)| agreed).collect();
         if different.len() > 1 {
             self.differing += 1;
             self.first.get_or_insert_with(|| format!("{told:?}"));
@@ -285,39 +262,31 @@ mod tests {
     fn the_second_begins_with_what_was_done_and_not_with_what_is_told_late() {
         let done = Instant::now();
         let at = |millis| done + Duration::from_millis(millis);
-        let quiet = |brokers| Phase::Quiet {
-            since: done,
-            brokers,
-        };
+        let quiet = Phase::Quiet { since: done };
         let late = at(1500);
-        for (phase, now, alike) in [
-            (quiet(Duration::ZERO), at(1000), Alike::Nothing),
-            (quiet(Duration::ZERO), at(1001), Alike::Everything),
-            (quiet(STILL_NAMED), at(1001), Alike::Leaders),
-            (quiet(STILL_NAMED), at(2200), Alike::Leaders),
-            (quiet(STILL_NAMED), at(2201), Alike::Everything),
-            (Phase::Busy, at(2500), Alike::Nothing),
-            (Phase::Busy, at(2501), Alike::Everything),
+        for (phase, now, must) in [
+            (quiet, at(1000), false),
+            (quiet, at(1001), true),
+            (Phase::Busy, at(2500), false),
+            (Phase::Busy, at(2501), true),
         ] {
-            assert_eq!(phase.alike(late, now), alike, "{phase:?}");
+            assert_eq!(phase.must_agree(late, now), must, "{phase:?}");
         }
     }
 
     #[test]
-    fn nodes_that_differ_count_where_they_have_to_be_alike() {
+    fn samples_in_which_nodes_differ_are_counted() {
         let told = |brokers: &[i32]| {
             let brokers = brokers.iter().map(|id| (*id, format!("h:{id}"))).collect();
             (brokers, BTreeMap::new())
         };
         let both = |a: &[i32], b: &[i32]| [("a".to_owned(), told(a)), ("b".to_owned(), told(b))];
         let mut watched = Watched::default();
-        watched.take(Alike::Nothing, &both(&[1, 2], &[1]));
-        assert_eq!(watched, Watched::default());
-        watched.take(Alike::Leaders, &both(&[1, 2], &[1]));
+        watched.take(&both(&[1, 2], &[1, 2]));
         assert_eq!((watched.samples, watched.differing), (1, 0));
-        watched.take(Alike::Everything, &both(&[1, 2], &[1]));
+        watched.take(&both(&[1, 2], &[1]));
         assert_eq!((watched.samples, watched.differing), (2, 1));
-        watched.take(Alike::Everything, &both(&[1], &[1])[..1]);
+        watched.take(&both(&[1], &[1])[..1]);
         assert_eq!(watched.samples, 2, "one alone cannot differ");
         let both = Watched::total(vec![Watched::default(), watched.clone(), watched.clone()]);
         assert_eq!(both.told(), "2 of 4, 0 changes");

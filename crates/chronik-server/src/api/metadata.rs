@@ -5,7 +5,8 @@
 //! allow it; the answer comes after its leader is known here, so the first produce succeeds.
 //! One topic by id makes it a request by ids, whose names count for nothing. What is asked for
 //! twice is answered once. Where a leader's node has just gone, the answer waits for the election, and
-//! names that node for another moment (`replication/just_left`).
+//! names that node for another moment (`replication/just_left`), but not to who asks for all topics: the
+//! picture of the whole cluster is the image's alone, and so the same from every node (I4).
 //! Version notes: v1 controller and racks; v5 offline replicas; v8 authorised operations; v10 and
 //! v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
 
@@ -74,7 +75,7 @@ impl Handler for Metadata {
             }
         }
         let mut response = MetadataResponse {
-            brokers: brokers(&context, &image),
+            brokers: brokers(&context, &image, wants_all),
             cluster_id: context.node.cluster_id().map(|id| id.to_string().into()),
             controller_id: context.node.controller_hint(&image).map_or(-1, NodeId::get),
             topics,
@@ -189,7 +190,11 @@ fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.get()).collect()
 }
 
-fn brokers(context: &Context, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
+fn brokers(
+    context: &Context,
+    image: &MetadataImage,
+    wants_all: bool,
+) -> Vec<MetadataResponseBroker> {
     let (node, me) = (&context.node, context.node.config.node_id);
     let replication = node.replicas.replication();
     // Clients give up a broker that is not named, and the cluster takes one that starts in soon, or
@@ -198,8 +203,9 @@ fn brokers(context: &Context, image: &MetadataImage) -> Vec<MetadataResponseBrok
     node.brokers(image, &context.connection.listener)
         .into_iter()
         .filter(|broker| {
-            let is_named = !broker.is_fenced || replication.has_just_left(broker.node);
-            is_named || (starts && broker.node == me)
+            !broker.is_fenced
+                || (!wants_all && replication.has_just_left(broker.node))
+                || (starts && broker.node == me)
         })
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node.get(),

@@ -1,15 +1,14 @@
 //! Brokers, topics and leaders are the same from every node, a second after the last change.
 //!
 //! All nodes are asked 50 times a second while topics come and go and nodes are killed, stopped and
-//! started. The second begins when that is done, so a node that lags behind the others cannot hide. Where
-//! a node has left, the list of brokers has longer: all name it for another while, for librdkafka's sake.
+//! started. The second begins when that is done, so a node that lags behind the others cannot hide.
 
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
 use super::beside::Beside;
-use crate::cluster::{Cluster, NODES, Phase, STILL_NAMED, Watched, watch_over};
+use crate::cluster::{Cluster, NODES, Phase, Watched, watch_over};
 use crate::load::connect;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
@@ -38,8 +37,7 @@ async fn views(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
     outcome.judge(
         format!(
-            "samples of all nodes more than 1 s after the last change in which they differ, {rounds} rounds of changes; the list of brokers counts {} ms later where one has left",
-            STILL_NAMED.as_millis()
+            "samples of all nodes more than 1 s after the last change in which they differ, {rounds} rounds of changes"
         ),
         "none",
         ours.told() + &first.unwrap_or_default(),
@@ -55,11 +53,11 @@ async fn watch_round(cluster: &mut Cluster, round: usize, size: Size) -> Result<
     let addresses = NODES.map(|id| cluster.address(id).to_owned()).to_vec();
     let watching = tokio::spawn(watch_over(addresses, phase.subscribe()));
     let id = NODES[round % NODES.len()];
-    let quiet = async |brokers: Duration| {
+    let quiet = async || {
         let since = Instant::now();
         // The short form shares the machine: there the second begins anew with whatever a node tells.
-        phase.send_replace(size.pick(Phase::Quiet { since, brokers }, Phase::Busy));
-        tokio::time::sleep(QUIET + brokers).await;
+        phase.send_replace(size.pick(Phase::Quiet { since }, Phase::Busy));
+        tokio::time::sleep(QUIET).await;
         phase.send_replace(Phase::Busy);
     };
     change(cluster, &format!("topic-{round}"), id, quiet).await?;
@@ -73,24 +71,24 @@ async fn change(
     cluster: &mut Cluster,
     topic: &str,
     id: i32,
-    quiet: impl AsyncFn(Duration),
+    quiet: impl AsyncFn(),
 ) -> Result<(), Failure> {
     cluster.create(topic, 10).await?;
-    quiet(Duration::ZERO).await;
+    quiet().await;
     cluster.kill(id)?;
-    quiet(STILL_NAMED).await;
+    quiet().await;
     cluster.start(id)?;
     cluster.whole().await?;
-    quiet(Duration::ZERO).await;
+    quiet().await;
     connect(&cluster.bootstrap())
         .await?
         .delete_topic(topic)
         .await?;
-    quiet(Duration::ZERO).await;
+    quiet().await;
     cluster.terminate(id)?;
-    quiet(STILL_NAMED).await;
+    quiet().await;
     cluster.start(id)?;
     cluster.whole().await?;
-    quiet(Duration::ZERO).await;
+    quiet().await;
     Ok(())
 }

@@ -203,7 +203,7 @@ async fn who_waits_while_leadership_moves_is_told_where_it_went() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_is_still_named_beside_the_next_one() {
+async fn a_killed_leader_is_still_named_beside_the_next_one_but_not_with_all_topics() {
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("taken", 1)).await.unwrap();
@@ -230,6 +230,13 @@ async fn a_killed_leader_is_still_named_beside_the_next_one() {
     // librdkafka would give up what it moves to the next leader.
     let is_late = then.elapsed() > Duration::from_millis(1100);
     assert!(is_late || is_named(&response), "{:?}", response.brokers);
+    let everything = m::MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let connection = cluster.connect(asked).await;
+    let whole = connection.call(&everything, 12).await.unwrap();
+    assert!(!is_named(&whole), "{:?}", whole.brokers);
     let forgotten = async { while is_named(&cluster.metadata(asked, &["taken"]).await) {} };
     in_time("the killed node is told no more", forgotten).await;
 }
