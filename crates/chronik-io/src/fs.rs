@@ -153,7 +153,7 @@ pub trait File: Debug + Send + Sync + 'static {
     fn start_writeback(&self, offset: u64, len: u64);
     /// `fdatasync`: what was written before the call is durable when the future is ready. It runs
     /// off the caller's thread. After an error nothing written since the last success may be
-    /// believed, and the caller ends the process for what it covers (DESIGN: fsync is fatal).
+    /// believed, and the caller ends the process for what it covers.
     fn sync(&self) -> IoFuture<()>;
     /// [`File::write_at`] and then [`File::sync`], both off the caller's thread.
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()>;

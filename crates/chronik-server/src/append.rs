@@ -1,6 +1,6 @@
 //! From a produce's bytes to a place in the log: checks the batch, then appends it.
 //!
-//! The validation depth is DESIGN D2's: header, CRC, counts and timestamps always; uncompressed
+//! How deep a batch is checked: header, CRC, counts and timestamps always; uncompressed
 //! records are walked in the same pass; compressed ones are opened only where a topic's rules
 //! depend on what is inside, or where its codec is another one. Keeps I14: nothing here allocates
 //! by what a batch claims.

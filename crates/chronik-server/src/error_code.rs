@@ -1,6 +1,6 @@
 //! The only mapping from our failures to Kafka's error codes.
 //!
-//! Keeps DESIGN D9: every failure has a code by an exhaustive match, none is `NONE`, and a test
+//! Every failure has a code by an exhaustive match, none is `NONE`, and a test
 //! prints the whole table. Absent: the code of success.
 
 #![deny(clippy::wildcard_enum_match_arm)]

@@ -1,6 +1,6 @@
 //! One partition on this node: its log, its replica state, and who waits for it.
 //!
-//! A struct behind a short lock, not a task (DESIGN D14). Appends, durable positions and waiters
+//! A struct behind a short lock, not a task. Appends, durable positions and waiters
 //! meet under that lock, so nobody can miss what he waits for. Keeps I2 and I3 by asking
 //! `chronik-replication` before and after every append.
 //!

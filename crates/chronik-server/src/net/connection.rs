@@ -5,7 +5,7 @@
 //!              └ else ─ waits until it is first in line, then runs; its reply goes out at once
 //! ```
 //!
-//! Only Produce behind Produce overlaps (DESIGN D8). Keeps I14: what a client can make us hold is
+//! Only Produce behind Produce overlaps. Keeps I14: what a client can make us hold is
 //! in its frames' reservations, and a client that does not read its replies is cut off.
 //! Absent: the meaning of requests.
 

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, BufReader};
 
 use super::budget::{Budget, Reservation};
 
-/// Largest frame of anything but Produce, in bytes (DESIGN D2).
+/// Largest frame of anything but Produce, in bytes.
 const FRAME_BYTES_MAX: usize = 8 << 20;
 /// A frame that has begun must go on within this time.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
