@@ -320,7 +320,11 @@ impl Follower {
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
         if log.last_epoch.is_none() {
-            // Nothing is cut: all of it was deleted, and the leader's log begins inside a batch.
+            // Nothing is cut: all of it was deleted. After an unclean election other records may come to
+            // lie where the committed ones were.
+            if self.unclean_epoch.is_some() {
+                self.high_watermark = self.high_watermark.min(to);
+            }
             self.activity = Activity::Changing;
             return effect;
         }

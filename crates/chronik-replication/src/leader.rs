@@ -189,6 +189,12 @@ impl Leader {
         self.isr.len() > 1 || !self.elr.is_empty()
     }
 
+    /// Whether the controller may take `node` to hold everything committed: it is in the maximal ISR or
+    /// the ELR (I6).
+    pub fn counts_on(&self, node: NodeId) -> bool {
+        self.may_be_in_sync(node) || self.elr.contains(&node)
+    }
+
     /// Exclusive end of what is durable on this node.
     pub const fn local_durable(&self) -> Offset {
         self.log.durable_end

@@ -119,7 +119,6 @@ async fn attempt(node: &Shared) -> Result<Incarnation, Failed> {
     }
     set_status(node, incarnation, WantedStatus::Unfenced).await?;
     share_min_isr(node).await?;
-    node.replicas.delete_strays(&node.image()).await;
     node.health.enter(Stage::Ready);
     Ok(incarnation)
 }

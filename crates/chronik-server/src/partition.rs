@@ -160,7 +160,7 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<TopicTraffic>,
     replication: Arc<Replication>,
     state: Mutex<State>,
-    /// Held while the log is being truncated or reset.
+    /// Held while the log is being truncated or reset, or gets another class.
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -180,6 +180,8 @@ struct State {
     source: Option<Arc<Source>>,
     /// See [`Leadership::since`]; of the past if this node does not lead.
     led_since: LeaderEpoch,
+    /// Whether some replica may still have a history that an unclean election has ended; for who leads.
+    has_other_histories: bool,
     /// When its followers are looked at again.
     checked_at: Option<Instant>,
     /// Exclusive end of what is known to be committed, as of the last change of roles.
@@ -232,6 +234,7 @@ impl Partition {
                 copiers: Vec::new(),
                 source: None,
                 led_since: LeaderEpoch::new(-1),
+                has_other_histories: false,
                 checked_at: None,
                 committed: Offset::ZERO,
                 high_watermarks,
@@ -273,6 +276,7 @@ impl Partition {
         let live = self.replication.live_brokers(&self.topic);
         let now = self.replication.clock.now();
         let mut state = self.lock();
+        state.has_other_histories = unclean_epoch.is_some();
         let settings = self.leader_settings(&state.rules);
         if let Role::Leader(leader) = &mut state.role
             && leader.epoch() == epoch

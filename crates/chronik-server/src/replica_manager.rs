@@ -169,7 +169,9 @@ impl ReplicaManager {
             self.replication.set_brokers(image, was_registered);
         }
         let mut changed: Vec<(&TopicImage, PartitionId)> = Vec::new();
-        if life.is_some() && !was_registered {
+        let is_first_of_life = life.is_some() && !was_registered;
+        if is_first_of_life {
+            self.delete_strays(image).await;
             for topic in image.topics() {
                 changed.extend(topic.partitions().map(|(partition, _)| (topic, partition)));
             }
@@ -192,6 +194,10 @@ impl ReplicaManager {
             for partition in self.all() {
                 partition.look_at_followers();
             }
+        }
+        if is_first_of_life {
+            // A log may have its class from a configuration that is gone, and so in no delta.
+            return self.apply_configs(image).await;
         }
         for resource in &delta.configs {
             match resource {

@@ -212,6 +212,20 @@ fn a_log_outside_the_leaders_starts_anew_where_the_leader_does() {
 }
 
 #[test]
+fn an_empty_log_forgets_what_was_committed_only_after_an_unclean_election() {
+    for (unclean, committed) in [(None, 5), (Some(epoch(9)), 2)] {
+        let mut follower = Follower::new(epoch(9), unclean, at(5));
+        let answer = FetchAnswer {
+            log_start: Some(at(2)),
+            ..error(ErrorCode::OffsetOutOfRange)
+        };
+        let effect = Log(5, &[], 5).answer(&mut follower, &answer);
+        assert_eq!(effect, FollowerEffect::ResetTo(at(2)));
+        assert_eq!(follower.high_watermark(), at(committed));
+    }
+}
+
+#[test]
 fn after_an_error_it_pauses_and_when_fenced_it_waits_for_the_metadata() {
     let log = Log(0, &[(1, 0)], 5);
     let mut follower = Follower::new(epoch(9), None, at(0));

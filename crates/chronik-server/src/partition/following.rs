@@ -105,7 +105,8 @@ impl Partition {
         // of what was committed since: whatever the leader lacks may go.
         let known = match told.adding.contains(&self.replication.node) {
             true => Offset::ZERO,
-            false => self.committed(&state),
+            // A log that began anew while the last epoch ended holds less than it had deleted.
+            false => self.committed(&state).min(self.log.offsets().log_end),
         };
         state.leave(self.key());
         state.committed = known;
@@ -204,16 +205,8 @@ impl Partition {
                 }
                 after
             }
-            FollowerEffect::TruncateTo(to) => {
-                tracing::info!(event = "truncating", partition = %self.name(), %to, "the log is cut where the leader's is another one");
-                self.change(leader, Change::Truncate(to));
-                AfterPart::Changing
-            }
-            FollowerEffect::ResetTo(to) => {
-                tracing::info!(event = "resetting", partition = %self.name(), %to, "the log begins anew where the leader's does");
-                self.change(leader, Change::Reset(to));
-                AfterPart::Changing
-            }
+            FollowerEffect::TruncateTo(to) => self.change(follower, leader, Change::Truncate(to)),
+            FollowerEffect::ResetTo(to) => self.change(follower, leader, Change::Reset(to)),
             FollowerEffect::Pause(until) => AfterPart::Pause(until),
             FollowerEffect::AwaitMetadata => AfterPart::Changing,
             FollowerEffect::CommittedDataMissing {
@@ -274,19 +267,40 @@ impl Partition {
     }
 
     /// Changes the log beside everything else, and has the fetcher told when that is done.
-    fn change(self: &Arc<Self>, leader: NodeId, change: Change) {
+    fn change(
+        self: &Arc<Self>,
+        follower: &mut Follower,
+        leader: NodeId,
+        change: Change,
+    ) -> AfterPart {
         // Under the partition's lock: whoever makes it lead waits for this.
-        let changing = Arc::clone(&self.changing);
-        let guard = changing.try_lock_owned().ok();
+        let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
+            // It is getting another class. The leader will say the same again.
+            return AfterPart::Pause(follower.on_failed(self.replication.clock.now()));
+        };
         let partition = Arc::clone(self);
         tokio::spawn(async move {
             let done = match change {
-                Change::Truncate(to) => partition.log.truncate(to).await.map(drop),
-                Change::Reset(to) => partition.log.reset(to).await,
+                Change::Truncate(to) => {
+                    tracing::info!(event = "truncating", partition = %partition.name(), %to, "the log is cut where the leader's is another one");
+                    partition.log.truncate(to).await.map(drop)
+                }
+                Change::Reset(to) => {
+                    tracing::info!(event = "resetting", partition = %partition.name(), %to, "the log begins anew where the leader's does");
+                    partition.log.reset(to).await
+                }
             };
             drop(guard);
             partition.on_changed(leader, done).await;
         });
+        AfterPart::Changing
+    }
+
+    /// Gives the log another durability class, between truncations: it would refuse during one, and
+    /// promise less than its topic does from then on (I1).
+    pub(crate) async fn set_class(&self, class: Durability) -> Result<(), LogError> {
+        let _alone = self.changing.lock().await;
+        self.log.set_class(class).await
     }
 
     async fn on_changed(&self, leader: NodeId, done: Result<(), LogError>) {

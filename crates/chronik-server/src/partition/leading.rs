@@ -105,6 +105,12 @@ impl Partition {
             }
         }
         let (node, incarnation) = (copier.node, copier.incarnation);
+        // An empty log has no epoch to compare. What it has deleted may have been other records than
+        // those that were acknowledged here at the same offsets, which it would never get (I1).
+        let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
+        if has_deleted_more && state.has_other_histories && !state.leader()?.counts_on(node) {
+            return Err(CopyRefused::OutOfRange { log_start });
+        }
         let fetched = self.on_fetch(&mut state, node, incarnation, held, log_start);
         fetched.map_err(|refused| match refused {
             FetchRefused::BeyondEnd => CopyRefused::OutOfRange { log_start },

@@ -32,7 +32,7 @@ impl ReplicaManager {
             if partition.log.class() != class {
                 // Returns once what was written under the old class is durable, so that the first
                 // acknowledgement under a stronger one tells the truth.
-                match partition.log.set_class(class).await {
+                match partition.set_class(class).await {
                     Ok(()) => {
                         tracing::info!(event = "durability_changed", topic = %topic.name, partition = %id, durability = %class, "the durability class changed")
                     }

@@ -34,8 +34,9 @@ impl ReplicaManager {
     }
 
     /// Deletes logs of topics that are no longer in the metadata: they were deleted while this
-    /// node was away. Called once the image has caught up with this node's registration.
-    pub(crate) async fn delete_strays(&self, image: &MetadataImage) {
+    /// node was away. To be called with the first image that has this process, which is newer than any
+    /// log, and before its partitions are opened: one of them may need a stray's name.
+    pub(super) async fn delete_strays(&self, image: &MetadataImage) {
         let logs = self.logs.all();
         let strays = logs.iter().map(|log| log.key()).filter(|key| {
             let topic = image.topic_by_id(key.topic_id);

@@ -48,7 +48,7 @@ async fn decide(manager: &ReplicaManager, image: &mut MetadataImage, records: Ve
 }
 
 #[tokio::test]
-async fn a_partition_whose_log_cannot_be_opened_is_offline_and_not_unknown() {
+async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_its_name_is_gone() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let name = TopicName::new("taken").unwrap();
@@ -56,7 +56,7 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_and_not_unknown() {
         TopicId::new(Uuid::from_bytes([1; 16])),
         TopicId::new(Uuid::from_bytes([2; 16])),
     );
-    // A log of an earlier topic of the name that could not be deleted.
+    // A log of an earlier topic of the name of which no change tells any more.
     let key = PartitionKey {
         topic: name.clone(),
         topic_id: other,
@@ -66,10 +66,33 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_and_not_unknown() {
         .logs()
         .create(key, Durability::QuorumFsync, LogConfig::default());
     created.unwrap();
-    decide(&manager, &mut MetadataImage::default(), records(&name, id)).await;
+    let mut image = MetadataImage::default();
+    decide(&manager, &mut image, records(&name, id)).await;
     let outcome = |id| manager.get(id, PartitionId::new(0)).map(|_| ());
     assert!(matches!(outcome(id), Err(PartitionError::Offline)));
     assert!(matches!(outcome(other), Err(PartitionError::Unknown)));
+    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    assert!(manager.logs().get(other, PartitionId::new(0)).is_none());
+    let held = manager.get(id, PartitionId::new(0)).unwrap();
+    held.log.append(batch()).unwrap();
+}
+
+#[tokio::test]
+async fn a_log_gets_the_class_of_its_topic_at_a_start_though_no_configuration_names_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let key = PartitionKey {
+        topic: TopicName::new("unset").unwrap(),
+        topic_id: TopicId::new(Uuid::from_bytes([1; 16])),
+        partition: PartitionId::new(0),
+    };
+    let topic = records(&key.topic, key.topic_id);
+    let logs = manager.logs();
+    let log = logs.create(key, Durability::QuorumMemory, LogConfig::default());
+    let mut image = MetadataImage::default();
+    decide(&manager, &mut image, topic).await;
+    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    assert_eq!(log.unwrap().class(), Durability::QuorumFsync);
 }
 
 #[tokio::test]

@@ -5,9 +5,98 @@ use chronik_replication::{Diverging, FetchAnswer};
 use chronik_types::ErrorCode;
 
 use super::*;
-use crate::partition::{AfterPart, CopyRefused, NextFetch};
+use crate::partition::{AfterPart, Copier, CopyRefused, NextFetch};
 use crate::replication::copies;
 use crate::replication::wire::{Begin, CopyRequest, Held, Part, decode_parts};
+
+/// A leader's answer: only the first record is in its log, too.
+fn cut_to_one() -> Part {
+    let diverges = CopyRefused::Diverges(Diverging {
+        epoch: LeaderEpoch::new(0),
+        end_offset: Offset::new(1),
+    });
+    Part {
+        index: 0,
+        number: 0,
+        answer: diverges.answer(),
+        records: Bytes::new(),
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let copied = shared_with_other(&manager, &mut image, OTHER).await;
+    for _ in 0..2 {
+        copied.log.append(batch()).unwrap();
+    }
+    let in_memory = MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic(copied.topic.clone()),
+        name: "chronik.durability".to_owned(),
+        value: Some("quorum-memory".to_owned()),
+    };
+    let ((), after) = tokio::join!(
+        biased;
+        decide(&manager, &mut image, vec![in_memory]),
+        async { copied.on_part(OTHER, LeaderEpoch::new(0), &cut_to_one()) },
+    );
+    assert_eq!(copied.log.class(), Durability::QuorumMemory);
+    assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
+}
+
+#[tokio::test]
+async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_does() {
+    let epoch = LeaderEpoch::new(0);
+    let anew = CopyRefused::OutOfRange {
+        log_start: Offset::ZERO,
+    };
+    for (unclean_epoch, isr, answer) in [
+        (Some(epoch), vec![NODE], Err(anew)),
+        (Some(epoch), vec![NODE, OTHER], Ok(())),
+        (None, vec![NODE], Ok(())),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = manager(dir.path()).await;
+        let registration = PartitionRegistration {
+            replicas: vec![NODE, OTHER],
+            isr,
+            leader: Some(NODE),
+            leader_epoch: epoch,
+            unclean_epoch,
+            ..PartitionRegistration::default()
+        };
+        let led = registered(&manager, &mut MetadataImage::default(), registration).await;
+        for _ in 0..2 {
+            let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+            assert!(written.is_ok());
+        }
+        let copier = Copier {
+            node: OTHER,
+            incarnation: Incarnation::new(2),
+            index: 1,
+            records: Arc::default(),
+            news: Arc::default(),
+        };
+        let ((topic, partition), one) = (led.key(), Offset::new(1));
+        let begin = Begin {
+            index: 1,
+            number: 1,
+            topic,
+            partition,
+            leader_epoch: epoch,
+            last_fetched_epoch: None,
+            held: Held {
+                log_start: one,
+                log_end: one,
+                durable_end: Some(one),
+                high_watermark: one,
+            },
+        };
+        assert_eq!(led.begin_copy(copier, &begin), answer);
+    }
+}
 
 #[tokio::test]
 async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
@@ -39,18 +128,8 @@ async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
     let held = manager.get(id, partition).unwrap();
     held.log.append(batch()).unwrap();
     held.log.append(batch()).unwrap();
-    let diverges = CopyRefused::Diverges(Diverging {
-        epoch: LeaderEpoch::new(0),
-        end_offset: Offset::new(1),
-    });
-    let part = Part {
-        index: 0,
-        number: 0,
-        answer: diverges.answer(),
-        records: Bytes::new(),
-    };
     assert_eq!(
-        held.on_part(OTHER, LeaderEpoch::new(1), &part),
+        held.on_part(OTHER, LeaderEpoch::new(1), &cut_to_one()),
         AfterPart::Changing
     );
     let again = MetadataRecord::PartitionChanged {
