@@ -170,6 +170,15 @@ impl Node {
                 .map_err(StartError::Log)?;
 
         let has_partitions = !logs.all().is_empty();
+        if has_partitions && !report.clean {
+            tracing::info!(
+                event = "recovered",
+                logs = report.logs,
+                journal_frames = report.journal_frames,
+                appends_redone = report.appends_redone,
+                "the node had not stopped cleanly: its logs are as of the journal's last whole frame"
+            );
+        }
         let unsynced = unsynced(&logs, &report);
 
         health.enter(Stage::Joining);

@@ -51,7 +51,8 @@ async fn the_end_of_a_journal_is_damaged() {
     replaced(&cluster, &load, damaged).await;
     cluster.restart(damaged);
     load.finish(&cluster).await;
-    cluster.assert_told(&[], &["broker_fenced"]).await;
+    let told: &[(&str, &[usize])] = &[("recovered", &[damaged])];
+    cluster.assert_told(told, &["broker_fenced"]).await;
 }
 
 impl Cluster {
