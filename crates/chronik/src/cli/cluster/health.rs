@@ -344,7 +344,7 @@ fn single_copies(overview: &Overview) -> Option<String> {
     let topics: Vec<_> = topics.map(|(name, _)| name.as_str()).collect();
     (!topics.is_empty()).then(|| {
         let them = names(&topics);
-        format!("topics with a single replica, gone while its node is: {them}")
+        format!("topics with a single replica, gone while its node is: {them}; kafka-reassign-partitions adds replicas")
     })
 }
 

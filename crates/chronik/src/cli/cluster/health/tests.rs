@@ -142,7 +142,7 @@ fn a_node_that_is_gone_is_named_at_each_partition_that_misses_it() {
             problem: node 3 is fenced and has not answered node 1 for 2 min
             problem: 1 partition is offline
             problem: 1 partition is under-replicated
-            note: topics with a single replica, gone while its node is: orders
+            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
             orders-1: offline: node 3 is fenced
             orders-0: under-replicated: node 3 is fenced
         "#]],
@@ -217,7 +217,7 @@ fn who_led_last_leads_again_without_a_command() {
         },
         expect![[r#"
             problem: 1 partition is offline
-            note: topics with a single replica, gone while its node is: orders
+            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
             orders-0: offline: node 1 may lack records, node 2 is about to lead, node 3 may lack records
         "#]],
     );
@@ -257,7 +257,7 @@ fn a_leader_without_room_or_without_its_log_is_as_bad_as_it_is_for_clients() {
         damaged,
         expect![[r#"
             problem: 1 partition is offline
-            note: topics with a single replica, gone while its node is: orders
+            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
             orders-0: offline: node 1 cannot use its log
         "#]],
     );
