@@ -227,3 +227,92 @@ pub(crate) fn produce_rules(
         compression: read.compression(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller::MetadataRecord;
+    use chronik_types::{TopicId, Uuid};
+
+    use super::*;
+    use crate::testing;
+
+    /// What counts for a topic with these configurations.
+    fn with(configs: &[(&str, &str)]) -> (LogConfig, ProduceRules) {
+        let topic = TopicName::new("set").unwrap();
+        let mut records = vec![MetadataRecord::TopicCreated {
+            id: TopicId::new(Uuid::from_bytes([1; 16])),
+            name: topic.clone(),
+        }];
+        for (name, value) in configs {
+            assert!(topic_config(name).is_some(), "{name}");
+            records.push(MetadataRecord::ConfigChanged {
+                resource: ConfigResource::Topic(topic.clone()),
+                name: (*name).to_owned(),
+                value: Some((*value).to_owned()),
+            });
+        }
+        let (mut image, node) = (MetadataImage::default(), NodeConfig::resolve([]).unwrap());
+        testing::apply(&mut image, records);
+        let rules = produce_rules(
+            &image,
+            &node,
+            image.topic("set").unwrap(),
+            PartitionId::new(0),
+        );
+        (log_config(&image, &node, &topic), rules)
+    }
+
+    #[test]
+    fn each_configuration_of_a_log_reaches_its_field() {
+        let (log, _) = with(&[
+            ("segment.bytes", "1"),
+            ("segment.ms", "2"),
+            ("segment.jitter.ms", "3"),
+            ("segment.index.bytes", "4"),
+            ("index.interval.bytes", "5"),
+            ("retention.ms", "6"),
+            ("retention.bytes", "7"),
+            ("message.timestamp.type", "LogAppendTime"),
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0.8"),
+            ("min.compaction.lag.ms", "9"),
+            ("max.compaction.lag.ms", "10"),
+            ("delete.retention.ms", "11"),
+        ]);
+        let expected = LogConfig {
+            segment_bytes: 1,
+            segment_ms: 2,
+            segment_jitter_ms: 3,
+            segment_index_bytes: 4,
+            index_interval_bytes: 5,
+            retention_ms: Some(6),
+            retention_bytes: Some(7),
+            timestamp_type: TimestampType::LogAppendTime,
+            cleanup_delete: false,
+            cleanup_compact: true,
+            min_cleanable_dirty_millionths: 800_000,
+            min_compaction_lag_ms: 9,
+            max_compaction_lag_ms: Some(10),
+            delete_retention_ms: 11,
+        };
+        assert_eq!(log, expected);
+    }
+
+    #[test]
+    fn batches_get_the_bounds_of_their_topic_and_the_level_of_its_codec() {
+        for (name, codec, level) in [("gzip", Codec::Gzip, 4), ("zstd", Codec::Zstd, 5)] {
+            let (_, rules) = with(&[
+                ("message.timestamp.before.max.ms", "1"),
+                ("message.timestamp.after.max.ms", "2"),
+                ("max.message.bytes", "3"),
+                ("compression.gzip.level", "4"),
+                ("compression.zstd.level", "5"),
+                ("compression.type", name),
+            ]);
+            let (bounds, level) = (rules.timestamps, Some(level));
+            assert_eq!((bounds.before_ms, bounds.after_ms), (1, 2));
+            assert_eq!(rules.max_message_bytes, 3);
+            assert_eq!(rules.compression, Some(Compression { codec, level }));
+        }
+    }
+}

@@ -16,6 +16,7 @@ mod links;
 mod load;
 mod members;
 mod metadata;
+mod min_isr;
 mod moving;
 mod page;
 mod scenarios;

@@ -88,8 +88,10 @@ impl Load {
         history::read(client, &self.recorder, 2, (TOPIC, PARTITIONS)).await;
         let anomalies = chronik_verify::check(&self.recorder.finish());
         assert!(anomalies.is_empty(), "{anomalies:#?}");
-        for partition in 0..PARTITIONS {
-            assert_same_everywhere(cluster, partition).await;
+        let told = cluster.told(1, &[TOPIC, "__consumer_offsets"]).await;
+        assert!(told.partitions.len() > PARTITIONS as usize, "{told:?}");
+        for (topic, partition) in told.partitions.keys() {
+            assert_same_everywhere(cluster, topic, *partition).await;
         }
     }
 }
@@ -114,10 +116,10 @@ async fn client(cluster: &Cluster) -> Client {
 
 /// Waits until all replicas know equally much to be committed, and compares that batch by batch: where
 /// it stands, whose it is, and its checksum, which fits what is in it.
-async fn assert_same_everywhere(cluster: &Cluster, partition: i32) {
+async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) {
     let copy = async |id: usize| {
         let connection = cluster.connect(id).await;
-        let batches = crate::wire::read_batches(&connection, TOPIC, partition).await;
+        let batches = crate::wire::read_batches(&connection, topic, partition).await;
         let headers = batches.into_iter().map(|(header, _)| header);
         headers.collect::<Vec<_>>()
     };
@@ -135,7 +137,7 @@ async fn assert_same_everywhere(cluster: &Cluster, partition: i32) {
     let [first, others @ ..] = in_time("the same end on all nodes", copies).await;
     for other in others {
         let differing = first.iter().zip(&other).find(|(one, other)| one != other);
-        assert!(first == other, "partition {partition}: {differing:?}");
+        assert!(first == other, "{topic}-{partition}: {differing:?}");
     }
 }
 

@@ -219,9 +219,11 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     let described = told(&node, &["describe", "late"]);
     assert_eq!(described["partitions"][0]["lag"], -3);
     assert_eq!(described["partitions"][1]["lag"], Value::Null);
-    let page = node.get("/groups/late");
-    let page: Value = serde_json::from_str(page.split("\r\n\r\n").nth(1).unwrap()).unwrap();
-    assert_eq!(page["groups"][0]["offsets"][0]["lag"], -3, "{page}");
+    for path in ["/groups", "/groups/late"] {
+        let page = node.get(path);
+        let page: Value = serde_json::from_str(page.split("\r\n\r\n").nth(1).unwrap()).unwrap();
+        assert_eq!(page["groups"][0]["offsets"][0]["lag"], -3, "{page}");
+    }
     let metrics = node.get("/metrics");
     assert!(metrics.contains(asked_for_ends), "{metrics}");
     let lag = "chronik_group_lag{group=\"late\",topic=\"anew\",partition=\"0\"} -3\n";

@@ -1,0 +1,40 @@
+//! What producers and consumers get while fewer replicas are in sync than `min.insync.replicas`.
+
+use chronik_protocol::Codec;
+use chronik_types::ErrorCode;
+
+use super::{Cluster, Told};
+use crate::wire;
+
+const TOPIC: &str = "strict";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_too_few_in_sync_acks_all_writes_nothing_and_acks_one_is_not_read_yet() {
+    let mut cluster = Cluster::start();
+    let all_three = [("min.insync.replicas", "3")];
+    wire::create_topic(&cluster.connect(1).await, TOPIC, &all_three).await;
+    let whole = |told: &Told| told.in_sync(3);
+    let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
+    let connection = cluster.connect(leader).await;
+    let write = async |acks, value: &[u8]| {
+        let mut request = wire::produce_request(TOPIC, 0, wire::batch(Codec::None, value));
+        request.acks = acks;
+        let response = connection.call(&request, 9).await.unwrap();
+        ErrorCode::from_code(response.responses[0].partition_responses[0].error_code).unwrap()
+    };
+
+    let [killed, _] = cluster.others(leader);
+    cluster.kill(killed);
+    let without = |told: &Told| told.in_sync(2);
+    cluster.until_all_tell(&[leader], &[TOPIC], without).await;
+    assert_eq!(write(-1, b"refused").await, ErrorCode::NotEnoughReplicas);
+    assert_eq!(write(1, b"one").await, ErrorCode::None);
+    assert_eq!(wire::read_all(&connection, TOPIC).await, []);
+
+    cluster.restart(killed);
+    cluster.until_all_tell(&[leader], &[TOPIC], whole).await;
+    assert_eq!(write(-1, b"all").await, ErrorCode::None);
+    let read = wire::read_all(&connection, TOPIC).await;
+    assert_eq!(read, [(0, b"one".to_vec()), (1, b"all".to_vec())]);
+}
