@@ -190,7 +190,9 @@ pub(crate) struct Follower {
 pub(crate) struct Followed {
     /// Different records.
     pub(crate) records: usize,
-    /// What a program would have been told.
+    /// How often it was told of lost connections, which librdkafka makes anew by itself.
+    pub(crate) disconnects: usize,
+    /// What else a program would have been told.
     pub(crate) errors: Vec<String>,
 }
 

@@ -37,7 +37,8 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let pairs = size.pick(4, 1);
-    let time = size.pick(Duration::from_secs(15), Duration::from_secs(2));
+    // Longer than a segment takes to fill, 4.2 s in the short form: else work comes in it by luck.
+    let time = size.pick(Duration::from_secs(15), Duration::from_secs(6));
     let load = Steady::new(size, &TOPICS)?;
     let folders = (setup.folder("quiet")?, setup.folder("busy")?);
     let (at, at_busy) = (Reserved::new()?, Reserved::new()?);

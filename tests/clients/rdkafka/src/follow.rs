@@ -2,7 +2,8 @@
 //!
 //! The number comes as a line on the standard input when the writers have ended; reading begins at
 //! once. Says `reading` with its first record and closes with a line of JSON: different records,
-//! polled records (some come again after a re-join), and the errors that a program would have seen.
+//! polled records (some come again after a re-join), the errors that a program would have to deal with, and
+//! how often it was told of lost connections.
 
 use crate::args::Args;
 use crate::client::{config, text};
@@ -27,6 +28,7 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     consumer.subscribe(&[&topic]).map_err(text)?;
     let wanted = wanted();
     let (mut seen, mut polled, mut errors) = (BTreeSet::new(), 0_u64, Vec::new());
+    let mut disconnects = 0_u64;
     let mut until: Option<(usize, Instant)> = None;
     loop {
         if until.is_none() {
@@ -48,13 +50,13 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
                 polled += 1;
                 seen.insert(message.payload().unwrap_or_default().to_vec());
             }
-            Some(Err(error)) if is_told_only(&error) => eprintln!("{error}"),
+            Some(Err(error)) if is_told_only(&error) => disconnects += 1,
             Some(Err(error)) => errors.push(error.to_string()),
         }
     }
     let errors: Vec<String> = errors.iter().map(|error| format!("{error:?}")).collect();
     println!(
-        r#"{{"records":{},"polled":{polled},"errors":[{}]}}"#,
+        r#"{{"records":{},"polled":{polled},"disconnects":{disconnects},"errors":[{}]}}"#,
         seen.len(),
         errors.join(",")
     );

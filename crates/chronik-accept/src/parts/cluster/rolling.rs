@@ -63,6 +63,7 @@ async fn rolling(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 struct Rolled {
     gaps: Vec<Duration>,
     errors: Vec<String>,
+    disconnects: usize,
     acknowledged: usize,
     read: usize,
 }
@@ -73,7 +74,10 @@ impl Rolled {
         let (read, acknowledged) = (self.read, self.acknowledged);
         let first = self.errors.first().map(|e| format!(" ({e})"));
         let (errors, first) = (self.errors.len(), first.unwrap_or_default());
-        format!("{errors}; {read} of {acknowledged} records read{first}")
+        format!(
+            "{errors}; {read} of {acknowledged} records read{first}; the consumer was told of {} lost connections",
+            self.disconnects
+        )
     }
 
     /// Starts a cluster and restarts each of its nodes once.
@@ -110,6 +114,7 @@ impl Rolled {
         let followed = follower.finish(acknowledged)?;
         self.errors.extend(followed.errors);
         self.acknowledged += acknowledged;
+        self.disconnects += followed.disconnects;
         self.read += followed.records;
         Ok(())
     }
