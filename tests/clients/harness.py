@@ -37,7 +37,7 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 class Test:
-    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone):
+    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed):
         self.name = name
         self.run = run
         self.needs = needs
@@ -46,22 +46,23 @@ class Test:
         self.files = files
         self.installed = installed
         self.alone = True if files else alone
+        self.undisturbed = undisturbed
 
 
 TESTS = {}
 
 
-def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None):
+def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None, undisturbed=False):
     """Registers a test; with `each`, one per value, which it gets as its second argument. With `files` it reads the
     broker's data directory; `installed` is a path that setup makes for it; `alone` says whether it expects a sole
-    broker or three, None that it does not matter."""
+    broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`."""
 
     def register(function):
         for value in each or [None]:
             full = name if value is None else f"{name}.{value}"
             run = function if value is None else (lambda context, value=value: function(context, value))
             assert full not in TESTS, f"two tests are called {full}"
-            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone)
+            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed)
         return function
 
     return register

@@ -10,15 +10,38 @@ says nothing about the broker. As a plugin of pytest this mends the whole run.
 3. SyncGroup, when the answer comes between two polls: it is thrown away, and the member joins again.
 
 A real Kafka shows each in every run, behind a proxy that holds back the answer for 150 ms.
+
+Its own tests also take a topic that one broker tells of for known to all. For them, waiting for a topic asks every broker.
 """
+import time
+
 import kafka
 from kafka.cluster import ClusterMetadata
 from kafka.coordinator.consumer import ConsumerCoordinator
 from kafka.future import Future
+from kafka.protocol.metadata import MetadataRequest
 
 
 def pytest_configure():
     mend()
+    wait_on_every_broker(kafka.KafkaAdminClient.wait_for_topics)
+
+
+def wait_on_every_broker(wait_for_topics):
+    async def is_told(admin, node, names):
+        topics = [MetadataRequest.MetadataRequestTopic(name=name) for name in names]
+        answer = await admin._manager.send(MetadataRequest(topics=topics, allow_auto_topic_creation=False), node_id=node)
+        return all(topic.error_code == 0 for topic in answer.topics)
+
+    def wait(admin, topic_names, timeout_ms=10000):
+        names, deadline = list(topic_names), time.monotonic() + timeout_ms / 1000
+        wait_for_topics(admin, names, timeout_ms)
+        for broker in admin._manager.cluster.brokers():
+            while not admin._manager.run(is_told, admin, broker.node_id, names):
+                assert time.monotonic() < deadline, f"broker {broker.node_id} does not tell of {names}"
+                time.sleep(0.01)
+
+    kafka.KafkaAdminClient.wait_for_topics = wait
 
 
 def mend():

@@ -53,7 +53,7 @@ def main():
 def run_all(context, chosen, jobs):
     began = time.monotonic()
     offered = harness.advertised(context.bootstrap)
-    runnable, skipped, failed = [], 0, []
+    runnable, skipped = [], 0
     for test in chosen:
         reason = harness.why_not(test, offered, context)
         if reason:
@@ -61,19 +61,27 @@ def run_all(context, chosen, jobs):
             print(f"skip {test.name}: {reason}", flush=True)
         else:
             runnable.append(test)
+    failed = run_some(context, [test for test in runnable if not test.undisturbed], jobs)
+    failed += run_some(context, [test for test in runnable if test.undisturbed], 1)
+    for name, failure in failed:
+        print(f"\n---- {name}\n{failure}")
+    print(f"\ntest result: {'FAILED' if failed else 'ok'}. {len(runnable) - len(failed)} passed; {len(failed)} failed; "
+          f"{skipped} ignored; 0 measured; 0 filtered out; finished in {time.monotonic() - began:.1f}s", flush=True)
+    return 1 if failed else 0
+
+
+def run_some(context, tests, jobs):
+    """So many at a time; (name, why) of those that failed."""
+    failed = []
     with concurrent.futures.ThreadPoolExecutor(jobs) as pool:
-        futures = {pool.submit(run_one, context, test): test for test in runnable}
+        futures = {pool.submit(run_one, context, test): test for test in tests}
         for future in concurrent.futures.as_completed(futures):
             seconds, failure = future.result()
             name = futures[future].name
             print(f"test {name} ... {'FAILED' if failure else 'ok'} ({seconds:.1f} s)", flush=True)
             if failure:
                 failed.append((name, failure))
-    for name, failure in failed:
-        print(f"\n---- {name}\n{failure}")
-    print(f"\ntest result: {'FAILED' if failed else 'ok'}. {len(runnable) - len(failed)} passed; {len(failed)} failed; "
-          f"{skipped} ignored; 0 measured; 0 filtered out; finished in {time.monotonic() - began:.1f}s", flush=True)
-    return 1 if failed else 0
+    return failed
 
 
 def run_one(context, test):

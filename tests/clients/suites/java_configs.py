@@ -39,7 +39,8 @@ def topic(context):
 @test("java.configs_broker", NEEDS, PROGRAM, seconds_max=180)
 def broker(context):
     target = ["--broker", node_id(context)]
-    round_trip(context, target, "log.retention.ms", "7200000")
+    # Longer than the default: the records of other tests are days old.
+    round_trip(context, target, "log.retention.ms", "720000000")
     everything, text = described(context, target, "--all")
     assert len(everything) >= 340, len(everything)
     assert re.search(r"^\s+num.io.threads=8 sensitive=false synonyms={DEFAULT_CONFIG:num.io.threads=8}", text, re.MULTILINE), text

@@ -228,7 +228,7 @@ def transcript(context, name):
     play(context, os.path.join(FOLDER, f"{name}.txt"))
 
 
-@test("java.three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE), alone=False)
+@test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE), alone=False)
 def three(context, name):
     play(context, os.path.join(THREE, f"{name}.txt"))
 
