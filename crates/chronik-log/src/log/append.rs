@@ -375,7 +375,14 @@ impl PartitionLog {
             }
         };
         if due {
-            self.roll(state, first.base_offset, now)?;
+            // A gap that the leader's compaction has left belongs to the segment behind it, if its index
+            // reaches that far: the log may start in that gap, or be cut there.
+            let reach = last.last_offset().get() - state.log_end.get();
+            let base = match i32::try_from(reach) {
+                Ok(_) => state.log_end,
+                Err(_) => first.base_offset,
+            };
+            self.roll(state, base, now)?;
         }
         Ok(())
     }

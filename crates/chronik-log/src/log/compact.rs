@@ -19,6 +19,7 @@ mod source;
 mod swap;
 mod transactions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_io::fs::OpenMode;
@@ -133,6 +134,7 @@ struct Plan {
     limits: Limits,
     dirty: Dirtiness,
     last_batches: LastBatches,
+    epoch_starts: BTreeSet<Offset>,
     delete_retention_ms: i64,
     index_interval: u64,
     generation: u64,
@@ -254,10 +256,17 @@ impl PartitionLog {
             path: segment.path.clone(),
             size: segment.size,
         };
+        // No other history can end where the very first epoch begins.
+        let later_epochs = state
+            .epochs
+            .entries()
+            .iter()
+            .filter(|(epoch, _)| epoch.get() > 0);
         Some(Plan {
             begun: state.segments.iter().map(|s| s.written_at).collect(),
             sources: state.segments.iter().map(source).collect(),
             last_batches: state.producers.last_batches(),
+            epoch_starts: later_epochs.map(|(_, start)| *start).collect(),
             delete_retention_ms: i64::try_from(state.config.delete_retention_ms)
                 .unwrap_or(i64::MAX),
             index_interval: state.config.index_interval_bytes,
@@ -280,6 +289,7 @@ impl PartitionLog {
             upto,
             aborted: built.aborted,
             last_batches: std::mem::take(&mut plan.last_batches),
+            epoch_starts: std::mem::take(&mut plan.epoch_starts),
             now: plan.limits.now,
             delete_retention_ms: plan.delete_retention_ms,
             observed: Observed::default(),

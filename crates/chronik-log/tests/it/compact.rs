@@ -20,7 +20,7 @@ use crate::support::*;
 /// By offset: key and value.
 type Records = BTreeMap<i64, (String, Option<String>)>;
 
-fn compacted() -> LogConfig {
+pub(crate) fn compacted() -> LogConfig {
     LogConfig {
         segment_bytes: 4096,
         index_interval_bytes: 300,
@@ -31,7 +31,7 @@ fn compacted() -> LogConfig {
 }
 
 /// The cleaner runs only when asked.
-fn by_hand() -> LogManagerOptions {
+pub(crate) fn by_hand() -> LogManagerOptions {
     LogManagerOptions {
         cleaner_enable: false,
         ..options()
@@ -57,7 +57,7 @@ pub(crate) fn keyed(
 }
 
 /// Appends batches of three records over 40 keys, every tenth of them a tombstone.
-fn fill(log: &Arc<PartitionLog>, batches: usize, written: &mut Records) {
+pub(crate) fn fill(log: &Arc<PartitionLog>, batches: usize, written: &mut Records) {
     for n in 0..batches {
         let records: Vec<_> = (0..3)
             .map(|i| {
@@ -120,7 +120,7 @@ pub(crate) fn is_compaction_of(found: &Records, written: &Records) -> bool {
     genuine && kept
 }
 
-async fn clean(manager: &LogManager) -> Option<chronik_log::CompactionRun> {
+pub(crate) async fn clean(manager: &LogManager) -> Option<chronik_log::CompactionRun> {
     let key = key("t", 0);
     let run = manager.clean(key.topic_id, key.partition);
     let run = tokio::time::timeout(Duration::from_secs(3600), run).await;

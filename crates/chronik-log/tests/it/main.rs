@@ -1,6 +1,7 @@
 //! Tests of chronik-log from outside, one binary.
 
 mod compact;
+mod copied;
 mod crash;
 mod faults;
 mod inspect;

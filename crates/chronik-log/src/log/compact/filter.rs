@@ -6,11 +6,11 @@
 //! - Data of an aborted transaction goes at once; a marker stays until a pass finds none of its
 //!   data, and then until a delete horizon.
 //! - A batch that loses all its records goes too, unless it is the last of a producer with state
-//!   (I7) or ends where this round ends: those stay without records.
+//!   (I7), the first of a leader epoch (I2), or ends where this round ends: those stay without records.
 //!
 //! Keeps I11: the order of batches and every offset stay as they are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chronik_protocol::{BatchError, OpenBatch, without_records};
@@ -53,6 +53,9 @@ pub(super) struct Filter {
     pub(super) upto: Offset,
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
+    /// Where leader epochs begin. Who copies the log learns that from its batches alone, and tells by it
+    /// where the logs of others part once it leads.
+    pub(super) epoch_starts: BTreeSet<Offset>,
     /// Wall clock, in ms.
     pub(super) now: i64,
     /// `delete.retention.ms`
@@ -155,7 +158,9 @@ impl Filter {
                     Some((_, Some(last))) => header.last_offset() == *last,
                     Some((epoch, None)) => header.is_control() && producer.epoch == *epoch,
                 });
-        if !is_last_of_producer && header.next_offset() != self.upto {
+        let next_start = self.epoch_starts.range(header.base_offset..).next();
+        let begins_epoch = next_start.is_some_and(|start| *start < header.next_offset());
+        if !is_last_of_producer && !begins_epoch && header.next_offset() != self.upto {
             return Ok(Verdict::Drop);
         }
         if header.count == 0 {

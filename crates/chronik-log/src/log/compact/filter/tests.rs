@@ -72,6 +72,7 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
         upto: header(log.last().unwrap()).next_offset(),
         aborted,
         last_batches: last_batches.clone(),
+        epoch_starts: BTreeSet::new(),
         now,
         delete_retention_ms: RETENTION,
         observed: Observed::default(),
