@@ -302,8 +302,9 @@ impl Follower {
     ) -> FollowerEffect {
         match leader_start {
             Some(start) if start > log.log_end => {
-                // Only what is committed is ever deleted.
-                self.high_watermark = self.high_watermark.max(start);
+                // Only what is committed is ever deleted. That counts once the log has begun anew: what
+                // it holds until then was never compared.
+                self.leader_high_watermark = self.leader_high_watermark.max(start);
                 self.change(FollowerEffect::ResetTo(start), start, log)
             }
             Some(start) if log.last_epoch.is_none() && start < log.log_end => {

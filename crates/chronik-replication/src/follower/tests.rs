@@ -226,6 +226,19 @@ fn an_empty_log_forgets_what_was_committed_only_after_an_unclean_election() {
 }
 
 #[test]
+fn nothing_more_is_committed_until_a_log_has_begun_anew() {
+    let mut follower = Follower::new(epoch(9), None, at(3));
+    let answer = FetchAnswer {
+        log_start: Some(at(7)),
+        ..error(ErrorCode::OffsetOutOfRange)
+    };
+    let _ = Log(0, &[(1, 0)], 5).answer(&mut follower, &answer);
+    assert_eq!(follower.high_watermark(), at(3));
+    let _ = Log(7, &[], 7).with(|log| follower.on_changed(log));
+    assert_eq!(follower.high_watermark(), at(7));
+}
+
+#[test]
 fn after_an_error_it_pauses_and_when_fenced_it_waits_for_the_metadata() {
     let log = Log(0, &[(1, 0)], 5);
     let mut follower = Follower::new(epoch(9), None, at(0));

@@ -86,14 +86,19 @@ impl Partition {
     pub(crate) fn begin_copy(&self, copier: Copier, begin: &Begin) -> Result<(), CopyRefused> {
         self.check_online()?;
         let (held, log_start) = (&begin.held, self.log.offsets().log_start);
-        if held.log_end <= log_start {
-            let first = self.copied_from(log_start);
-            if held.log_end != first {
-                return Err(CopyRefused::OutOfRange { log_start: first });
-            }
-        }
+        let first = (held.log_end <= log_start).then(|| self.copied_from(log_start));
         let mut state = self.lock();
         self.check_copy(&mut state, begin.leader_epoch)?;
+        if let Some(first) = first.filter(|first| *first != held.log_end) {
+            return Err(match begin.last_fetched_epoch {
+                // Records that end inside a batch of this log are not of it.
+                Some(epoch) if first < held.log_end => CopyRefused::Diverges(Diverging {
+                    epoch,
+                    end_offset: first,
+                }),
+                _ => CopyRefused::OutOfRange { log_start: first },
+            });
+        }
         if let Some(last) = begin.last_fetched_epoch {
             // Its own epoch began before anybody could ask, so there is one that is late enough.
             let (epoch, end_offset) = self

@@ -46,6 +46,56 @@ async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
     assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
 }
 
+/// The other node asks for what follows its log, which ends at 1.
+fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), CopyRefused> {
+    let epoch = LeaderEpoch::new(0);
+    let copier = Copier {
+        node: OTHER,
+        incarnation: Incarnation::new(2),
+        index: 1,
+        records: Arc::default(),
+        news: Arc::default(),
+    };
+    let ((topic, partition), one) = (led.key(), Offset::new(1));
+    let begin = Begin {
+        index: 1,
+        number: 1,
+        topic,
+        partition,
+        leader_epoch: epoch,
+        last_fetched_epoch: (log_start < one).then_some(epoch),
+        held: Held {
+            log_start,
+            log_end: one,
+            durable_end: Some(one),
+            high_watermark: log_start,
+        },
+    };
+    led.begin_copy(copier, &begin)
+}
+
+#[tokio::test]
+async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let led = led(&manager, &mut MetadataImage::default()).await;
+    let mut three = BatchBuilder::new(Codec::None);
+    for _ in 0..3 {
+        three.push(0, None, Some(b"a record"), &[]).unwrap();
+    }
+    let three = AppendAsLeader {
+        batch: three.build().unwrap(),
+        ..batch()
+    };
+    assert!(led.append(Acks::Leader, |log, _| log.append(three)).is_ok());
+    assert_eq!(led.delete_records(Offset::new(2)), Ok(true));
+    let diverges = CopyRefused::Diverges(Diverging {
+        epoch: LeaderEpoch::new(0),
+        end_offset: Offset::ZERO,
+    });
+    assert_eq!(begin_at_one(&led, Offset::ZERO), Err(diverges));
+}
+
 #[tokio::test]
 async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_does() {
     let epoch = LeaderEpoch::new(0);
@@ -72,29 +122,7 @@ async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_doe
             let written = led.append(Acks::Leader, |log, _| log.append(batch()));
             assert!(written.is_ok());
         }
-        let copier = Copier {
-            node: OTHER,
-            incarnation: Incarnation::new(2),
-            index: 1,
-            records: Arc::default(),
-            news: Arc::default(),
-        };
-        let ((topic, partition), one) = (led.key(), Offset::new(1));
-        let begin = Begin {
-            index: 1,
-            number: 1,
-            topic,
-            partition,
-            leader_epoch: epoch,
-            last_fetched_epoch: None,
-            held: Held {
-                log_start: one,
-                log_end: one,
-                durable_end: Some(one),
-                high_watermark: one,
-            },
-        };
-        assert_eq!(led.begin_copy(copier, &begin), answer);
+        assert_eq!(begin_at_one(&led, Offset::new(1)), answer);
     }
 }
 
