@@ -68,6 +68,10 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// [`Self::due`]. A state that says nothing of topics has nothing to do.
     fn topics_deleted(&mut self, _now: Now, _topics: &[(Str, TopicId)]) {}
 
+    /// The same for all topics but the `known` ones: whoever coordinated before may not have lived to
+    /// carry out their deletion. Only with metadata that is at least as new as everything in the log.
+    fn unknown_topics(&mut self, _known: impl Fn(TopicId) -> bool) {}
+
     /// Whether the node can afford to hold this state while another one serves it.
     fn may_stay_warm(&self) -> bool;
 

@@ -276,6 +276,10 @@ impl CoordinatorShard for GroupShard {
         answers
     }
 
+    fn unknown_topics(&mut self, known: impl Fn(TopicId) -> bool) {
+        self.expunge_unknown(known);
+    }
+
     /// Offsets go by the topic's id, or if they do not tell one by when they were committed.
     fn topics_deleted(&mut self, now: Now, topics: &[(Str, TopicId)]) {
         for group in self.groups.values() {

@@ -236,6 +236,8 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
+        // Before any request; a new queue has room.
+        let _ = commands.try_send(Command::Elected(Box::new(image.clone())));
         let (loading, loaded) = watch::channel(None);
         let task = ShardTask::new(self.env.clone(), held, since, self.settings.clone(), warm);
         let run = task.run(queue, loading);

@@ -16,10 +16,8 @@ use crate::{Now, encoding, offsets};
 
 impl GroupShard {
     /// Offsets of topics that are not `known` go, if they tell the topic's id: those of a topic
-    /// whose deletion the coordinator did not live to carry out. To be called once the log has
-    /// been read, with metadata that is at least as new as the last commit in it: a topic that it
-    /// does not know yet would lose its offsets.
-    pub fn unknown_topics(&mut self, known: impl Fn(TopicId) -> bool) {
+    /// whose deletion the coordinator did not live to carry out.
+    pub(super) fn expunge_unknown(&mut self, known: impl Fn(TopicId) -> bool) {
         for group in self.groups.values() {
             for topic in group.offsets.topics() {
                 let ids = group.offsets.of(topic).filter_map(|(_, c)| c.topic_id);

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::MetadataImage;
 use chronik_coordinator::{After, Answer, AppendFailed, Decision, Now, Record, Ticket};
 use chronik_io::Env;
 use chronik_log::{AppendAsLeader, AppendError};
@@ -46,6 +47,8 @@ pub(super) enum Command<S: ServedShard> {
     Ask(Box<S::Request>, Respond<S::Reply>, Option<Reservation>),
     /// Topics that are no more.
     TopicsDeleted(Vec<(Str, TopicId)>),
+    /// The metadata by which this node began to lead. Whoever wrote the log knew no later one.
+    Elected(Box<MetadataImage>),
     /// Somebody wants to see the state.
     Look(Box<dyn FnOnce(&S) + Send>),
 }
@@ -218,6 +221,11 @@ impl<S: ServedShard> Serving<S> {
             }
             Command::TopicsDeleted(topics) => {
                 self.shard.topics_deleted(now, &topics);
+                self.obey_time();
+            }
+            Command::Elected(image) => {
+                self.shard
+                    .unknown_topics(|id| image.topic_by_id(id).is_some());
                 self.obey_time();
             }
             Command::Look(look) => look(&self.shard),

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use chronik_client::{ConnectionOptions, GroupOffsets};
-use chronik_protocol::Codec;
+use chronik_protocol::{Codec, generated as m};
 use chronik_types::{Offset, PartitionId};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -202,4 +202,49 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_copies_it_anew() {
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
     let described = client.describe_group("a").await.unwrap();
     assert_eq!(described.coordinator, cluster.address(damaged));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_of_a_topic_go_also_if_their_coordinator_never_hears_of_its_deletion() {
+    // Who stands still is to go on as coordinator.
+    let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
+    let client = cluster.client(1).await;
+    let topics = ["deleted", "kept"];
+    for name in topics {
+        client.create_topic(&topic(name, 1)).await.unwrap();
+    }
+    let whole = |told: &Told| told.partitions.len() == 2 && told.in_sync(3);
+    cluster.until_all_tell(&[1, 2, 3], &topics, whole).await;
+    let [deleted, kept] =
+        topics.map(|name| ((name.to_owned(), PartitionId::new(0)), Offset::new(7)));
+    let both = GroupOffsets::from([deleted, kept.clone()]);
+    let controller = cluster.controller(1).await;
+    let [still, _] = cluster.others(controller);
+    let mut names = (0..100).map(|number| format!("group-{number}"));
+    let group = loop {
+        let name = names.next().expect("every node coordinates some");
+        client.set_group_offsets(&name, &both).await.unwrap();
+        if client.describe_group(&name).await.unwrap().coordinator == cluster.address(still) {
+            break name;
+        }
+    };
+
+    cluster.node(still).signal(Signal::STOP);
+    cluster.node(still).until_still();
+    let delete = m::DeleteTopicsRequest {
+        topic_names: vec!["deleted".into()],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    let answer = cluster.connect(controller).await.call(&delete, 5).await;
+    assert_eq!(answer.unwrap().responses[0].error_code, 0);
+    cluster.kill(still);
+
+    let client = cluster.client(controller).await;
+    client.create_topic(&topic("deleted", 1)).await.unwrap();
+    let others = cluster.others(still);
+    let both_known = |told: &Told| told.partitions.len() == 2;
+    cluster.until_all_tell(&others, &topics, both_known).await;
+    let told = client.group_offsets(&group).await.unwrap();
+    assert_eq!(told, GroupOffsets::from([kept]));
 }
