@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Bytes that the groups of all shards may hold. What the log says is always taken in, and
-/// counted; members and commits that would exceed it are refused.
+/// counted; new members and offsets that would exceed it are refused.
 #[derive(Debug)]
 pub struct Room {
     max: usize,
@@ -33,7 +33,13 @@ impl Room {
     /// Whether `bytes` more fit. Shards that ask at the same time may all be told so: each goes
     /// beyond by one request at most.
     fn fits(&self, bytes: usize) -> bool {
-        self.used().saturating_add(bytes) <= self.max
+        bytes == 0 || self.used().saturating_add(bytes) <= self.max
+    }
+
+    /// The same for members that are there, who have as much again: a node that has taken over the
+    /// groups of another one may hold more than its room, and these still have to rebalance (I12).
+    fn fits_known(&self, bytes: usize) -> bool {
+        self.used().saturating_add(bytes) <= self.max.saturating_mul(2)
     }
 }
 
@@ -64,6 +70,10 @@ impl Charge {
 
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         self.room.fits(bytes)
+    }
+
+    pub(crate) fn fits_known(&self, bytes: usize) -> bool {
+        self.room.fits_known(bytes)
     }
 
     /// What held `before` bytes holds `after` now.

@@ -11,6 +11,9 @@ use crate::reply::{After, Answer, Reply, Ticket};
 use crate::room::Charge;
 use crate::settings::Settings;
 
+/// What a batch takes beside its records.
+const BATCH_HEADER_BYTES: usize = 61;
+
 /// Handed to a group with everything that is asked of it.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -25,7 +28,7 @@ pub(crate) struct Shared {
     /// Gathered by the call under way.
     pub(crate) answers: Vec<Answer<Reply>>,
     pub(crate) records: Vec<Record>,
-    /// What [`Self::records`] hold, in bytes; at most `batch_bytes_max`.
+    /// What [`Self::records`] take in their batch, in bytes.
     record_bytes: usize,
     /// A record could not be written in its format, or all together are too large. There are no
     /// records then.
@@ -61,8 +64,8 @@ impl Shared {
             return;
         }
         if let Ok(record) = record {
-            self.record_bytes += record.len();
-            if self.record_bytes <= self.settings.batch_bytes_max {
+            self.record_bytes += framed_bytes(&record, self.records.len());
+            if BATCH_HEADER_BYTES + self.record_bytes <= self.settings.batch_bytes_max {
                 self.records.push(record);
                 return;
             }
@@ -73,8 +76,9 @@ impl Shared {
 
     /// Gathers a record that can also be appended later; gives whether the batch had room for it.
     pub(crate) fn record_if_it_fits(&mut self, record: Result<Record, EncodeError>) -> bool {
-        let bytes = record.as_ref().map_or(0, Record::len);
-        let fits = self.record_bytes + bytes <= self.settings.batch_bytes_max;
+        let framed = |record| framed_bytes(record, self.records.len());
+        let bytes = self.record_bytes + record.as_ref().map_or(0, framed);
+        let fits = BATCH_HEADER_BYTES + bytes <= self.settings.batch_bytes_max;
         if fits {
             self.record(record);
         }
@@ -110,4 +114,14 @@ impl Shared {
         let group = group.clone();
         self.deadlines.cancel(&Timer { group, kind });
     }
+}
+
+/// What a record takes at this place of a batch whose records have one timestamp.
+fn framed_bytes(record: &Record, place: usize) -> usize {
+    // Zigzag, seven bits a byte.
+    let varint = |number: usize| (number * 2 + 1).ilog2() as usize / 7 + 1;
+    let lengths = varint(record.key.len()) + varint(record.len() - record.key.len());
+    // Attributes, the timestamp's delta and the number of headers are a byte each.
+    let body = 3 + varint(place) + lengths + record.len();
+    varint(body) + body
 }

@@ -89,8 +89,11 @@ impl Group {
         if weight > charged && sh.held_bytes + (weight - charged) > sh.settings.held_bytes_max {
             return full;
         }
-        let extra = if known.is_some() { 0 } else { MEMBER_EXTRA };
-        if weight > charged && !sh.charge.fits(weight - charged + extra) {
+        let fits = match known {
+            Some(_) => weight <= charged || sh.charge.fits_known(weight - charged),
+            None => sh.charge.fits(weight + MEMBER_EXTRA),
+        };
+        if !fits {
             return full;
         }
         if !self.supports(join) {

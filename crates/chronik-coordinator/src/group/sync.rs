@@ -73,7 +73,7 @@ impl Group {
             of_members.map(|(_, assignment)| assignment.len()).sum()
         };
         let bytes = bytes(&assignments);
-        if sh.held_bytes + bytes > sh.settings.held_bytes_max || !sh.charge.fits(bytes) {
+        if sh.held_bytes + bytes > sh.settings.held_bytes_max || !sh.charge.fits_known(bytes) {
             sh.refuse_records();
         } else {
             let value = self.to_value(Some(&assignments));

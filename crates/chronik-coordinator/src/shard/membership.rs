@@ -13,6 +13,9 @@ use crate::reply::{After, Reply, Ticket};
 use crate::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 use crate::{Now, encoding};
 
+/// A group keeps its protocol type without members, and is charged a flat rate for such things (I14).
+const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
+
 impl GroupShard {
     pub(super) fn join(&mut self, now: Now, join: JoinGroup, ticket: Ticket) -> Step {
         if let Err(error) = self.check_join(&join) {
@@ -41,6 +44,9 @@ impl GroupShard {
         }
         if !sessions.contains(&join.session_timeout) {
             return Err(ErrorCode::InvalidSessionTimeout);
+        }
+        if join.protocol_type.len() > PROTOCOL_TYPE_BYTES_MAX {
+            return Err(ErrorCode::InconsistentGroupProtocol);
         }
         if self.groups.contains_key(&join.group) {
             return Ok(());

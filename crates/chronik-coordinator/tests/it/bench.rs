@@ -9,10 +9,10 @@ use chronik_coordinator::{
     FetchTopic, FollowUp, GroupShard, GroupView, Heartbeat, JoinGroup, LeaveGroup, Leaver, Now,
     OffsetCommit, OffsetFetch, Protocol, Record, Reply, Request, Settings, SyncGroup, Ticket,
 };
-use chronik_protocol::Str;
 use chronik_protocol::generated::{
     JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, SyncGroupResponse,
 };
+use chronik_protocol::{BatchBuilder, Codec, Str};
 use chronik_types::{ErrorCode, Instant, Offset, PartitionId, Timestamp, Uuid};
 
 /// The wall clock's start, so that it differs from the monotonic one.
@@ -149,11 +149,12 @@ impl Bench {
             _ => Ok(()),
         };
         let answers = self.shard.finish(self.now(), decision, outcome);
-        if outcome.is_ok() {
-            let sizes = records
-                .iter()
-                .map(|r| r.key.len() + r.value.as_ref().map_or(0, Bytes::len));
-            self.largest_batch = self.largest_batch.max(sizes.sum());
+        if outcome.is_ok() && !records.is_empty() {
+            let mut batch = BatchBuilder::new(Codec::None);
+            for Record { key, value } in &records {
+                batch.push(0, Some(key), value.as_deref(), &[]).unwrap();
+            }
+            self.largest_batch = self.largest_batch.max(batch.build().unwrap().len());
             self.log.extend(records);
         }
         self.take(answers);

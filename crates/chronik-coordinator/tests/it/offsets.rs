@@ -11,7 +11,7 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::offset_fetch_response::OffsetFetchResponseGroup;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, Uuid};
 
-use crate::bench::{Bench, commit, consumer, error, seconds, static_consumer};
+use crate::bench::{Bench, commit, consumer, error, protocol, seconds, static_consumer};
 
 fn of_member(member: &Str, generation: i32, offset: i64) -> OffsetCommit {
     OffsetCommit {
@@ -404,6 +404,63 @@ fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
     other.stable(vec![consumer("c")]);
     drop(other);
     assert_eq!(room.used(), 0);
+}
+
+#[test]
+fn groups_that_were_taken_over_beyond_the_room_commit_and_rebalance() {
+    let within = |room: &Arc<Room>| Settings {
+        room: room.clone(),
+        ..Settings::default()
+    };
+    let (ample, tight) = (Arc::new(Room::new(100_000)), Arc::new(Room::new(15_000)));
+    let mut bench = Bench::with(within(&ample));
+    let mut large = commit("orders", 0, 1);
+    large.group = "other".into();
+    large.topics[0].partitions = parts(4, &"m".repeat(4_000));
+    assert_eq!(bench.commit(large.clone()), ErrorCode::None);
+    let (ids, generation) = bench.stable(vec![consumer("c")]);
+    bench.restart_with(within(&tight));
+    assert!(tight.used() > 15_000);
+
+    assert_eq!(bench.commit(large.clone()), ErrorCode::None);
+    large.topics[0].name = "more".into();
+    assert_eq!(bench.commit(large), ErrorCode::InvalidCommitOffsetSize);
+    let ticket = bench.send_join(JoinGroup {
+        member: Some(ids[0].clone()),
+        protocols: vec![protocol("range", &["orders", &"more".repeat(50)])],
+        ..consumer("c")
+    });
+    assert_eq!(bench.join_reply(ticket).generation_id, generation + 1);
+    let ticket = bench.send_sync(&ids[0], generation + 1, &[(&ids[0], "all")]);
+    assert_eq!(error(bench.sync_reply(ticket).error_code), ErrorCode::None);
+}
+
+#[test]
+fn a_protocol_type_that_its_group_would_hold_uncharged_is_refused() {
+    let mut bench = Bench::new();
+    bench.commit(commit("orders", 0, 1));
+    let ticket = bench.send_join(JoinGroup {
+        protocol_type: "t".repeat(256).into(),
+        ..consumer("c")
+    });
+    let told = error(bench.join_reply(ticket).error_code);
+    assert_eq!(told, ErrorCode::InconsistentGroupProtocol);
+}
+
+#[test]
+fn tombstones_leave_room_for_the_framing_of_their_batch() {
+    let mut bench = Bench::new();
+    for partition in 0..32 {
+        // Keys of 32 KiB: together just below what a batch may have.
+        let mut one = commit("t", partition, 1);
+        one.group = "g".repeat(32_757).into();
+        assert_eq!(bench.commit(one), ErrorCode::None);
+    }
+    let deleted = [("t".into(), TopicId::new(Uuid::from_bytes([1; 16])))];
+    bench.shard.topics_deleted(bench.now(), &deleted);
+    bench.pass(seconds(1));
+    assert_eq!(bench.shard.facts().offsets, 0);
+    assert!(bench.largest_batch <= Settings::default().batch_bytes_max);
 }
 
 #[test]
