@@ -73,6 +73,16 @@ fn create_one(
             ),
         ));
     }
+    if topic.name.is_internal() {
+        // I9: a group's partition follows from their number.
+        return Err(ApiError::new(
+            ErrorCode::InvalidPartitions,
+            format!(
+                "The internal topic {} keeps its {present} partition(s): with more, its coordinators would not find what is in it.",
+                topic.name
+            ),
+        ));
+    }
     let added = wanted - present;
     if records.len() + added > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());

@@ -116,6 +116,17 @@ async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_topic_of_groups_gets_no_more_partitions() {
+    let cluster = Cluster::start();
+    let client = cluster.client(1).await;
+    // Who asks for a group makes it.
+    client.group_offsets("any").await.unwrap();
+    let grown = client.create_partitions("__consumer_offsets", 51).await;
+    let refused = grown.unwrap_err().to_string();
+    assert!(refused.contains("keeps its 50 partition(s)"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_events_of_a_group_are_told_through_any_node() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
