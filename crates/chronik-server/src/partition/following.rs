@@ -248,7 +248,9 @@ impl Partition {
         if progress.log_start > self.log.offsets().log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
-            // Readers see it at once. Who deleted the records may be waiting for all replicas.
+            // Before readers are woken: what lies below was never compared (I2). A failure is told below.
+            let _ = self.log.begin_log_start(progress.log_start);
+            // Who deleted the records may be waiting until that is durable on all replicas.
             tokio::spawn(async move {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {

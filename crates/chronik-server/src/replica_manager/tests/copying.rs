@@ -274,13 +274,7 @@ async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
     };
     let after = copied.on_part(OTHER, LeaderEpoch::new(0), &part);
     assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
-    let deleted = async {
-        while copied.log.offsets().log_start < Offset::new(1) {
-            tokio::task::yield_now().await;
-        }
-    };
-    let in_time = std::time::Duration::from_secs(30);
-    tokio::time::timeout(in_time, deleted).await.unwrap();
+    assert_eq!(copied.log.offsets().log_start, Offset::new(1), "at once");
     assert_eq!(copied.log.offsets().log_end, Offset::new(2));
 }
 
