@@ -12,6 +12,7 @@ mod tests;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -74,6 +75,8 @@ pub enum StartError {
     Log(chronik_log::OpenError),
     /// The metadata log cannot be used.
     Metadata(RaftStartError),
+    /// This data directory has partitions and no metadata log: with a new one they would be deleted.
+    NoMetadata(PathBuf),
     /// An address cannot be listened on.
     Bind(BindError),
     /// Other machines could reach the address for nodes, and pass for one.
@@ -88,6 +91,11 @@ impl fmt::Display for StartError {
             Self::DataDir(error) => error.fmt(f),
             Self::Log(error) => error.fmt(f),
             Self::Metadata(error) => error.fmt(f),
+            Self::NoMetadata(dir) => write!(
+                f,
+                "{} has partitions, and its metadata log is missing or empty. Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory",
+                dir.display()
+            ),
             Self::Bind(error) => error.fmt(f),
             Self::NoSecret(endpoint) => write!(
                 f,
@@ -216,6 +224,9 @@ impl Node {
         );
         let limits = config.metadata_snapshots;
         let raft = start_raft(&env, &data_dir, member, Arc::clone(&peers), limits).await?;
+        if has_partitions && !raft.is_initialized().await {
+            return Err(StartError::NoMetadata(data_dir.path.clone()));
+        }
         formation::warn_of_what_is_over(&config, &raft.metrics());
         let sessions = Arc::new(BrokerSessions::new(
             config.broker_session_timeout,

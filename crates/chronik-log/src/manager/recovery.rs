@@ -108,6 +108,9 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         .max()
         .map_or(1, |slot| slot + 1);
     let scanned = Scanned::read(files, &progress.journal_bytes)?;
+    if scanned.live.is_empty() {
+        check_is_new(shared)?;
+    }
     progress
         .journal_bytes
         .store(scanned.bytes, Ordering::Relaxed);
@@ -206,6 +209,24 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         header,
         old,
     })
+}
+
+/// A journal is durable before the first partition is made. Partitions without one would pass for whole
+/// and empty, and other replicas would be cut to match (I1).
+fn check_is_new(shared: &Shared) -> Result<(), OpenError> {
+    for name in strays(shared, &[])? {
+        let owner = shared.layout.root.join(&name).join("partition.metadata");
+        let is_partition = shared.env.disk.exists(&owner);
+        if is_partition.map_err(|e| FileError::new("look for", &owner, e))? {
+            return Err(OpenError::DamagedJournal {
+                path: shared.layout.journal(),
+                reason: format!(
+                    "it has no file that can be read, and there are partitions, such as {name}. Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory"
+                ),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn recover_log(

@@ -65,9 +65,10 @@ async fn serve(config: NodeConfig, levels: Arc<dyn LogLevels>) -> Outcome {
     let node = Node::start_with_log(env, config, levels).await;
     let node = node.map_err(|error| {
         let code = match error {
-            StartError::DataDir(_) | StartError::Log(_) | StartError::Metadata(_) => {
-                ExitCode::DataDirectory
-            }
+            StartError::DataDir(_)
+            | StartError::Log(_)
+            | StartError::Metadata(_)
+            | StartError::NoMetadata(_) => ExitCode::DataDirectory,
             StartError::Bind(_) => ExitCode::Address,
             StartError::NoSecret(_) | StartError::NotListed(..) => ExitCode::Usage,
         };

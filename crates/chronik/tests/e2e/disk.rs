@@ -1,5 +1,5 @@
 //! A disk that is full, one that hangs, and one that cannot be written, on a small filesystem of the
-//! test's own.
+//! test's own; and one that has lost a folder.
 
 use std::path::Path;
 use std::process::Command;
@@ -158,5 +158,34 @@ fn a_read_only_data_directory_is_refused_in_one_line_that_says_what_to_do() {
         for part in [&path, "Read-only file system", "another --data-dir"] {
             assert!(line.contains(part), "{line}");
         }
+    }
+}
+
+#[tokio::test]
+async fn partitions_without_their_journal_or_metadata_are_refused_and_left_alone() {
+    for part in ["journal", "metadata"] {
+        let dir = crate::node::data_dir();
+        let (data, aside) = (dir.path().join("data"), dir.path().join("aside"));
+        let node = Node::start(&data);
+        let connection = Connection::connect(&node.kafka).await.unwrap();
+        create_topic(&connection, "t", &[]).await;
+        let written = produce(&connection, "t", batch(Codec::None, b"value")).await;
+        assert_eq!(written, Some((0, 0)));
+        assert_eq!(node.terminate(), Some(0));
+
+        std::fs::rename(data.join(part), &aside).unwrap();
+        // What the first start leaves behind does not deceive the second.
+        for _ in 0..2 {
+            let node = Node::spawn("127.0.0.1:0", &data, &[]);
+            let line = node.wait_for_line("Move the data directory aside");
+            assert!(line.contains(part), "{line}");
+            assert_eq!(node.ended(), Some(3));
+        }
+
+        std::fs::remove_dir_all(data.join(part)).unwrap();
+        std::fs::rename(aside, data.join(part)).unwrap();
+        let node = Node::start(&data);
+        let connection = Connection::connect(&node.kafka).await.unwrap();
+        assert_eq!(read_all(&connection, "t").await, [(0, b"value".to_vec())]);
     }
 }
