@@ -113,12 +113,17 @@ pub(crate) async fn answer_join(
     let quorum = raft.metrics();
     let leadership = quorum.leadership;
     let leader = leadership.leader.filter(|_| quorum.is_led(UNHEARD_MAX));
+    let image = Arc::clone(&raft.image().borrow());
+    let is_over = |life| is_replaced(&image, join.member.node_id, life);
+    let is_member = quorum.members.iter().any(|m| m.member == join.member);
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
+        // Voters that have moved together have no leader until their votes reach each other.
+        if is_member && !join.life.is_some_and(is_over) {
+            peers.note_address(join.member, join.address);
+        }
         return Err("nobody leads the metadata log: a majority of the voters is needed".to_owned());
     };
     if leadership.is_local {
-        let image = Arc::clone(&raft.image().borrow());
-        let is_over = |life| is_replaced(&image, join.member.node_id, life);
         if join.life.is_some_and(is_over) {
             return Ok(Joined::Replaced.encode());
         }
@@ -126,7 +131,7 @@ pub(crate) async fn answer_join(
             return Ok(Joined::Duplicate(why).encode());
         }
         peers.note_address(join.member, join.address.clone());
-        if quorum.members.iter().any(|m| m.member == join.member) {
+        if is_member {
             return Ok(Joined::Member.encode());
         }
         let added = raft.add_learner(join.member, Address(join.address));

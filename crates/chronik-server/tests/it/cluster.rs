@@ -554,6 +554,25 @@ async fn a_node_comes_back_at_another_address_with_its_disk_or_an_empty_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_voters_come_back_at_other_addresses() {
+    let (mut cluster, nodes) = Cluster::formed().await;
+    for node in nodes {
+        node.shutdown().await;
+    }
+    let moved = (0..3).map(|_| Reserved::new()).collect();
+    let _nobody_elses = std::mem::replace(&mut cluster.addresses, moved);
+    let nodes = [
+        cluster.start(1).await,
+        cluster.start(2).await,
+        cluster.start(3).await,
+    ];
+    ready(&nodes.each_ref()).await;
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_a_lone_one_and_copies_from_it() {
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |_| {}).await;
