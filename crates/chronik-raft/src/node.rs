@@ -241,20 +241,23 @@ impl RaftNode {
     /// A sole voter need not wait for an election timeout.
     async fn elect_if_alone(&self) {
         let me = self.inner.member;
-        let alone = self
+        let (votes_alone, members) = self
             .seeded(self.inner.raft.with_raft_state(move |state| {
                 let effective = state.membership_state.effective();
-                effective.voter_ids().eq([me])
+                (effective.voter_ids().eq([me]), effective.nodes().count())
             }))
             .await
-            .unwrap_or(false);
-        if alone {
+            .unwrap_or_default();
+        if votes_alone {
             // A stopped core is the watcher's to notice.
             let _ = self.seeded(self.inner.raft.trigger().elect(false)).await;
         }
         // Nobody to send heartbeats to and no election to time out: a lone node at rest costs
-        // nothing. Whoever adds a voter switches the ticks on again.
-        self.inner.raft.runtime_config().tick(!alone);
+        // nothing. Whoever adds a member switches the ticks on again.
+        self.inner
+            .raft
+            .runtime_config()
+            .tick(!votes_alone || members > 1);
     }
 
     /// The newest image; the receiver sees every later one, or the newest of several.

@@ -319,6 +319,26 @@ async fn start_on(wire: &Arc<Wire>, disk: &SimDisk, id: u64) -> RaftNode {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sole_voter_that_was_restarted_keeps_in_touch_with_its_learner() {
+    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
+    let leader = start_on(&wire, &disks[0], 1).await;
+    leader.initialize(alone()).await.expect("initialises");
+    write(&leader, 1).await;
+    let learner = start_on(&wire, &disks[1], 2).await;
+    let added = leader.add_learner(learner.member(), Address::default());
+    in_time(added).await.expect("a leader adds it");
+    wire.nodes.lock().unwrap().remove(&leader.member());
+    leader.shutdown().await;
+    drop(leader);
+
+    wire.sent.send_modify(Vec::clear);
+    let _leader = start_on(&wire, &disks[0], 1).await;
+    let mut sent = wire.sent.subscribe();
+    let heartbeats = sent.wait_for(|sent| sent.len() >= 20);
+    in_time(heartbeats).await.expect("the wire is there");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_learner_gets_in_chunks_what_the_log_has_no_more() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
     let leader = start_on(&wire, &disks[0], 1).await;
