@@ -77,6 +77,7 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     cluster.put_back(id, "lost");
     cluster.restart(id);
     cluster.until_votes(id).await;
+    cluster.assert_healthy();
     // Without its vote there is no controller now, and without its copies nothing is acknowledged.
     let [gone, _] = cluster.others(id);
     cluster.kill(gone);
