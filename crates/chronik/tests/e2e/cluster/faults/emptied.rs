@@ -56,5 +56,7 @@ async fn a_disk_is_emptied_while_another_node_lags() {
         ("member_added", &[heir]),
         ("voters_changed", &[heir]),
     ];
-    cluster.assert_told(told, &["no_leader"]).await;
+    // A commit may come while the whole one is in sync alone.
+    let may = &["no_leader", "group_append_failed"];
+    cluster.assert_told(told, may).await;
 }

@@ -59,8 +59,9 @@ async fn all_three_are_killed_at_once() {
     cluster.start_all();
     load.goes_on().await;
     load.finish(&cluster).await;
-    // The last one may be late.
-    cluster.assert_told(&[], &["broker_fenced"]).await;
+    // The last one may be late, and a commit may come while the first is in sync alone.
+    let may = &["broker_fenced", "group_append_failed"];
+    cluster.assert_told(&[], may).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
