@@ -103,7 +103,15 @@ async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
     cluster.until_told(replaced, why).await;
     assert_eq!(process.ended(), Some(7));
     let told: &[(&str, &[usize])] = &[("ending", &[replaced])];
-    let may = &["broker_fenced", "was_fenced", "no_leader"];
+    // An heir that lacks the last entry still counts the old directory as a voter, and asks for its vote:
+    // two of one node do not talk to each other.
+    let may = &[
+        "broker_fenced",
+        "was_fenced",
+        "no_leader",
+        "peer_refused",
+        "stranger_refused",
+    ];
     cluster.assert_told(told, may).await;
 }
 
