@@ -88,7 +88,8 @@ def five_verifiable_consumers(context):
     eventually("five members share", lambda: shared([member.owned() for member in members], 10), 120)
 
 
-@test("java.offsets_topic", GROUPS, PROGRAM, seconds_max=90)
+# Its consumer ends once no group at all has committed for five seconds.
+@test("java.offsets_topic", GROUPS, PROGRAM, seconds_max=90, undisturbed=True)
 def offsets_topic(context):
     """What is kept of a group is read by Kafka's own formatters."""
     topic, group = confluent.create_topic(context, "kept"), context.topic("group")

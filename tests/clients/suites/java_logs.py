@@ -126,7 +126,14 @@ def dump_compacted_log(context):
         assert offsets == list(range(len(sent), len(sent) + len(more))), offsets
         sent += more
     # Four segments were written; the active one stays, and little of the others.
-    size = lambda: sum(os.path.getsize(log) for log in files(folder, ".log"))
+
+    def size():
+        try:
+            return sum(os.path.getsize(log) for log in files(folder, ".log"))
+        except FileNotFoundError:
+            # Compaction is just replacing it.
+            return float("inf")
+
     eventually("the log is compacted", lambda: size() < 2 * SEGMENT_BYTES, 90)
     eventually("no file is being replaced", lambda: not files(folder, ".cleaned") + files(folder, ".swap"))
     out = dump(context, ",".join(files(folder, ".log")), "--deep-iteration", "--print-data-log")

@@ -704,6 +704,37 @@ async fn a_consumer_reads_from_the_replica_in_its_rack() {
     }
 }
 
+/// Waits until a node knows everything below `end` to be committed, in each partition that it holds.
+async fn knows_committed(node: &Node, topic: &str, end: i64) {
+    let partitions = (0..PARTITIONS).map(|partition| m::fetch_request::FetchPartition {
+        partition,
+        ..Default::default()
+    });
+    let request = m::FetchRequest {
+        session_epoch: -1,
+        topics: vec![m::fetch_request::FetchTopic {
+            topic: topic.into(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let connection = Connection::connect(&node.kafka_addresses()[0].to_string())
+        .await
+        .unwrap();
+    loop {
+        let response = connection.call(&request, 12).await.unwrap();
+        let mut held = response.responses[0]
+            .partitions
+            .iter()
+            .filter(|p| p.error_code == 0);
+        if held.all(|p| p.high_watermark == end) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_alone_shows_what_it_had_shown() {
     let cluster = Cluster::new();
@@ -724,6 +755,10 @@ async fn a_leader_that_comes_back_alone_shows_what_it_had_shown() {
     in_sync(one, "shown", 2).await;
     let producer = Producer::new(client(one).await, ProducerOptions::default()).await;
     in_time("writing", write(&producer.unwrap(), "shown", 0..300)).await;
+    // Followers hear of a commit after its producer, and one that leads alone cannot find out.
+    for node in nodes.iter().flatten() {
+        in_time("all have shown it", knows_committed(node, "shown", 100)).await;
+    }
 
     // Whatever the third held is on one other node, and each of those begins anew.
     nodes[2].take().unwrap().shutdown().await;
