@@ -33,7 +33,7 @@ pub struct Settings {
     pub groups_max: usize,
     /// Committed offsets of the shard.
     pub offsets_max: usize,
-    /// Bytes of the records of one decision, keys and values. A request that needs more is refused
+    /// Bytes of the records of one decision, as a whole batch. A request that needs more is refused
     /// before they are made; not more than the partition's `max.message.bytes` makes sense.
     pub batch_bytes_max: usize,
     /// Bytes of one OffsetFetch answer of one group, as it is held before it is encoded.
