@@ -24,13 +24,6 @@ pub struct Record {
     pub value: Option<Bytes>,
 }
 
-impl Record {
-    /// Key and value, in bytes.
-    pub(crate) fn len(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
-    }
-}
-
 /// A record that cannot be read. Nothing was done; the log is good for the rest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplayError {

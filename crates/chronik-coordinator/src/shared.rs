@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::{EncodeError, Str};
+use chronik_protocol::{BatchBuilder, BatchHeader, EncodeError, Str};
 use chronik_types::Instant;
 
 use crate::deadlines::{Deadlines, Kind, Timer};
@@ -10,9 +10,6 @@ use crate::encoding::Record;
 use crate::reply::{After, Answer, Reply, Ticket};
 use crate::room::Charge;
 use crate::settings::Settings;
-
-/// What a batch takes beside its records.
-const BATCH_HEADER_BYTES: usize = 61;
 
 /// Handed to a group with everything that is asked of it.
 #[derive(Debug)]
@@ -64,8 +61,8 @@ impl Shared {
             return;
         }
         if let Ok(record) = record {
-            self.record_bytes += framed_bytes(&record, self.records.len());
-            if BATCH_HEADER_BYTES + self.record_bytes <= self.settings.batch_bytes_max {
+            self.record_bytes += self.size_as_next(&record);
+            if BatchHeader::SIZE + self.record_bytes <= self.settings.batch_bytes_max {
                 self.records.push(record);
                 return;
             }
@@ -76,13 +73,20 @@ impl Shared {
 
     /// Gathers a record that can also be appended later; gives whether the batch had room for it.
     pub(crate) fn record_if_it_fits(&mut self, record: Result<Record, EncodeError>) -> bool {
-        let framed = |record| framed_bytes(record, self.records.len());
-        let bytes = self.record_bytes + record.as_ref().map_or(0, framed);
-        let fits = BATCH_HEADER_BYTES + bytes <= self.settings.batch_bytes_max;
+        let bytes = self.record_bytes + record.as_ref().map_or(0, |r| self.size_as_next(r));
+        let fits = BatchHeader::SIZE + bytes <= self.settings.batch_bytes_max;
         if fits {
             self.record(record);
         }
         fits
+    }
+
+    fn size_as_next(&self, record: &Record) -> usize {
+        BatchBuilder::record_size(
+            self.records.len(),
+            Some(&record.key),
+            record.value.as_deref(),
+        )
     }
 
     /// Nothing that was gathered can be appended.
@@ -114,14 +118,4 @@ impl Shared {
         let group = group.clone();
         self.deadlines.cancel(&Timer { group, kind });
     }
-}
-
-/// What a record takes at this place of a batch whose records have one timestamp.
-fn framed_bytes(record: &Record, place: usize) -> usize {
-    // Zigzag, seven bits a byte.
-    let varint = |number: usize| (number * 2 + 1).ilog2() as usize / 7 + 1;
-    let lengths = varint(record.key.len()) + varint(record.len() - record.key.len());
-    // Attributes, the timestamp's delta and the number of headers are a byte each.
-    let body = 3 + varint(place) + lengths + record.len();
-    varint(body) + body
 }

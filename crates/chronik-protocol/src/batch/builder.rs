@@ -105,6 +105,13 @@ impl BatchBuilder {
         RECORDS_AT + self.records.len()
     }
 
+    /// Bytes by which [`Self::size`] grows with a record that has no headers and the timestamp of the
+    /// `count` records before it.
+    pub fn record_size(count: usize, key: Option<&[u8]>, value: Option<&[u8]>) -> usize {
+        let length = record_len(0, saturate(count), key, value, &[]);
+        varint::len_i32(saturate(length)) + length
+    }
+
     /// Appends a record; `timestamp` is in ms. Fails, and changes nothing, if the batch would be
     /// larger than its format can say.
     pub fn push(
@@ -120,16 +127,7 @@ impl BatchBuilder {
             self.base_timestamp
         };
         let delta = timestamp.wrapping_sub(base_timestamp);
-        let parts = headers
-            .iter()
-            .map(|header| nullable_len(Some(&header.key)) + nullable_len(header.value.as_deref()));
-        let length = 1
-            + varint::len_i64(delta)
-            + varint::len_i32(self.count)
-            + nullable_len(key)
-            + nullable_len(value)
-            + varint::len_i32(saturate(headers.len()))
-            + parts.sum::<usize>();
+        let length = record_len(delta, self.count, key, value, headers);
         let max = saturate(usize::MAX) as usize;
         let size = self.size() + length + 5;
         if size > max || self.count == i32::MAX {
@@ -198,6 +196,25 @@ impl BatchBuilder {
         out[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         Ok(out.freeze())
     }
+}
+
+/// Bytes of a record behind its length.
+fn record_len(
+    timestamp_delta: i64,
+    offset_delta: i32,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: &[RecordHeader],
+) -> usize {
+    let parts = headers
+        .iter()
+        .map(|header| nullable_len(Some(&header.key)) + nullable_len(header.value.as_deref()));
+    1 + varint::len_i64(timestamp_delta)
+        + varint::len_i32(offset_delta)
+        + nullable_len(key)
+        + nullable_len(value)
+        + varint::len_i32(saturate(headers.len()))
+        + parts.sum::<usize>()
 }
 
 fn nullable_len(bytes: Option<&[u8]>) -> usize {
