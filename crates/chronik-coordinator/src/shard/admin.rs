@@ -21,7 +21,9 @@ impl GroupShard {
         for group in self.groups.values() {
             for topic in group.offsets.topics() {
                 let ids = group.offsets.of(topic).filter_map(|(_, c)| c.topic_id);
-                let ids: BTreeSet<TopicId> = ids.collect();
+                // Nearly always all the same, and clients wait for this: a run counts once.
+                let mut last = None;
+                let ids: BTreeSet<_> = ids.filter(|id| last.replace(*id) != Some(*id)).collect();
                 let unknown = ids.into_iter().filter(|id| !known(*id));
                 self.expunge.extend(unknown.map(|topic_id| Expunge {
                     group: group.id.clone(),
