@@ -156,6 +156,9 @@ pub enum ExitCode {
     Replaced = 7,
 }
 
+/// What an operator is told with [`ExitCode::DataDirectory`] where the directory has lost something.
+pub const MOVE_ASIDE: &str = "Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory";
+
 /// Ends the node. Real: the process, at once, without destructors. Simulated: the host.
 #[derive(Clone)]
 pub struct Exit(Arc<End>);

@@ -11,7 +11,7 @@ mod machine;
 pub mod net;
 pub mod task;
 
-pub use env::{Clock, Env, Exit, ExitCode, Rng};
+pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng};
 pub use machine::{
     host_name, is_device_error, is_too_many_open_files, memory_bytes, open_files_max, processors,
     too_many_open_files,

@@ -53,6 +53,9 @@ use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState
 use crate::producers::{ActiveProducer, Producers};
 use crate::shared::Shared;
 
+/// Says whose a partition's directory is, in Kafka's format.
+pub(crate) const OWNER_FILE: &str = "partition.metadata";
+
 /// Which partition a log is of.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionKey {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use chronik_controller::EntryTooLarge;
 use chronik_controller::codec::DecodeError;
+use chronik_io::MOVE_ASIDE;
 
 use crate::types::Member;
 
@@ -49,7 +50,7 @@ impl fmt::Display for RaftStartError {
             }
             Self::Damaged { path, offset, why } => write!(
                 f,
-                "the metadata log is damaged: {} at byte {offset}: {why}. Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory",
+                "the metadata log is damaged: {} at byte {offset}: {why}. {MOVE_ASIDE}",
                 path.display()
             ),
             Self::Unreadable { path, error } => {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{MetadataEntry, MetadataImage};
-use chronik_io::{Env, ExitCode};
+use chronik_io::{Env, ExitCode, MOVE_ASIDE};
 use chronik_types::{ClusterId, Instant, LogIndex};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError};
@@ -489,7 +489,7 @@ impl RaftNode {
             |last| format!("ends at entry {last}"),
         );
         let reason = format!(
-            "the metadata log in {} {end} and has had entry {had}: the data directory is an old copy, or its disk has lost what was synced. Move the data directory aside and start again: what the other nodes have is copied from them",
+            "the metadata log in {} {end} and has had entry {had}: the data directory is an old copy, or its disk has lost what was synced. {MOVE_ASIDE}",
             self.inner.dir.display()
         );
         let exit = &self.inner.env.exit;

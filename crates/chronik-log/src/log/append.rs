@@ -9,7 +9,7 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
 use super::segment::Segment;
-use super::{Gate, PartitionLog, State};
+use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::batch::{Batches, Header, Place, headers};
 use crate::config::TimestampType;
 use crate::error::{AppendError, FileError};
@@ -308,7 +308,7 @@ impl PartitionLog {
         }
         disk.create_dir_all(&self.dir)
             .map_err(|e| FileError::new("create", &self.dir, e))?;
-        let path = self.dir.join("partition.metadata");
+        let path = self.dir.join(OWNER_FILE);
         let failed = |e| FileError::new("write", &path, e);
         let file = disk.open(&path, OpenMode::CreateOrOpen).map_err(failed)?;
         let text = format!("version: 0\ntopic_id: {}\n", self.key.topic_id);
@@ -338,7 +338,7 @@ impl PartitionLog {
 
     /// Whose the partition's directory is, by its `partition.metadata`.
     pub(super) fn dir_owner(&self) -> Result<DirOwner, FileError> {
-        let path = self.dir.join("partition.metadata");
+        let path = self.dir.join(OWNER_FILE);
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(DirOwner::Unmarked);
         };

@@ -16,7 +16,7 @@ use chronik_io::fs::{File, OpenMode};
 use chronik_types::{Durability, Offset};
 use tokio::sync::oneshot;
 
-use super::{Gate, PartitionLog, State};
+use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::epochs;
 use crate::error::FileError;
 use crate::journal::record::{Record, RecoveryPoint};
@@ -138,7 +138,7 @@ impl PartitionLog {
         }
         let take_names = (state.names_dirty || take_epochs) && state.dir_made;
         if take_names {
-            let path = self.dir.join("partition.metadata");
+            let path = self.dir.join(OWNER_FILE);
             let file = disk
                 .open(&path, OpenMode::ReadWrite)
                 .map_err(|e| FileError::new("open", &path, e))?;

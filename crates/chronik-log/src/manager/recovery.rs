@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use chronik_io::MOVE_ASIDE;
 use chronik_types::TopicName;
 
 use super::{Progress, RecoveryReport};
@@ -20,7 +21,8 @@ use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
 use crate::journal::writer::{Frames, Position};
 use crate::log::{
-    Failed, Found, Loss, PartitionKey, PartitionLog, dir_name_of, finish_swaps, is_partition_dir,
+    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, dir_name_of, finish_swaps,
+    is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_in};
 use crate::shared::{Deletion, Shared};
@@ -215,13 +217,13 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
 /// and empty, and other replicas would be cut to match (I1).
 fn check_is_new(shared: &Shared) -> Result<(), OpenError> {
     for name in strays(shared, &[])? {
-        let owner = shared.layout.root.join(&name).join("partition.metadata");
+        let owner = shared.layout.root.join(&name).join(OWNER_FILE);
         let is_partition = shared.env.disk.exists(&owner);
         if is_partition.map_err(|e| FileError::new("look for", &owner, e))? {
             return Err(OpenError::DamagedJournal {
                 path: shared.layout.journal(),
                 reason: format!(
-                    "it has no file that can be read, and there are partitions, such as {name}. Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory"
+                    "it has no file that can be read, and there are partitions, such as {name}. {MOVE_ASIDE}"
                 ),
             });
         }
