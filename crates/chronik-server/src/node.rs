@@ -7,34 +7,32 @@
 //! [`Node::start`] returns when the listeners are bound: no stage waits for consensus; that is
 //! the lifecycle's state. A single node takes the same path with a quorum of one.
 
+mod budgets;
+mod listeners;
+mod start_error;
+mod storage;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
-use chronik_io::net::TcpListener;
 use chronik_io::{Env, task};
-use chronik_log::{LogManager, LogManagerOptions, RecoveryReport};
-use chronik_raft::{Member, RaftNode, RaftOptions, RaftStartError, SnapshotLimits};
-use chronik_types::{Durability, NodeId};
+use chronik_raft::{Member, RaftNode, RaftOptions};
 use tokio::sync::watch;
 
+pub use self::start_error::StartError;
 use crate::api::FetchSessions;
-use crate::append::OpenRoom;
 use crate::broker_sessions::BrokerSessions;
-use crate::broker_settings::BrokerSettings;
 use crate::catch_up::CatchUp;
 use crate::controller_client::ControllerClient;
 use crate::controller_runtime;
 use crate::coordinator::GroupCoordinator;
-use crate::data_dir::{DataDir, DataDirError};
-use crate::disk_space::{self, DiskSpace};
+use crate::data_dir::DataDir;
+use crate::disk_space::DiskSpace;
 use crate::features;
 use crate::formation::{self, Formation, Voter};
 use crate::health::{Health, Stage};
@@ -46,8 +44,7 @@ use crate::lifecycle;
 use crate::log_levels::{LogLevels, NoLogLevels};
 use crate::membership;
 use crate::metrics::Metrics;
-use crate::net::budget::Budget;
-use crate::net::listener::{BindError, accept, bind};
+use crate::net::listener::{accept, bind};
 use crate::old_reads::OldReads;
 use crate::onlooker::Onlooker;
 use crate::producer_ids::ProducerIds;
@@ -55,62 +52,14 @@ use crate::publisher;
 use crate::quorum::QuorumClient;
 use crate::replica_manager::ReplicaManager;
 use crate::replication::fetcher::Fetchers;
-use crate::replication::{self, Replication, proposals};
+use crate::replication::{Replication, proposals};
 use crate::retention;
 use crate::settings::{Endpoint, NodeConfig};
 use crate::shared::Shared;
 use crate::upkeep;
 
-/// Held for clients at most, where the settings do not say: this, or a quarter of memory.
-const BUDGET_BYTES_MAX: u64 = 256 << 20;
 /// A clean stop gives up after this long; nothing acknowledged depends on it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Why a node did not start.
-#[derive(Debug)]
-pub enum StartError {
-    /// The data directory cannot be used.
-    DataDir(DataDirError),
-    /// The logs cannot be recovered.
-    Log(chronik_log::OpenError),
-    /// The metadata log cannot be used.
-    Metadata(RaftStartError),
-    /// This data directory has partitions and no metadata log: with a new one they would be deleted.
-    NoMetadata(PathBuf),
-    /// An address cannot be listened on.
-    Bind(BindError),
-    /// Other machines could reach the address for nodes, and pass for one.
-    NoSecret(Endpoint),
-    /// An empty directory, and a list of voters that this node is not in.
-    NotListed(NodeId, Vec<Voter>),
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::DataDir(error) => error.fmt(f),
-            Self::Log(error) => error.fmt(f),
-            Self::Metadata(error) => error.fmt(f),
-            Self::NoMetadata(dir) => write!(
-                f,
-                "{} has partitions, and its metadata log is missing or empty. Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory",
-                dir.display()
-            ),
-            Self::Bind(error) => error.fmt(f),
-            Self::NoSecret(endpoint) => write!(
-                f,
-                "{endpoint} is for the nodes of a cluster and not a loopback address: give all of them the same --cluster-secret-file"
-            ),
-            Self::NotListed(node, voters) => write!(
-                f,
-                "the data directory is in no cluster, and node {node} is not among the voters that form one, {}: pass --join HOST:PORT of one of their nodes, or another --node-id",
-                formation::list(voters)
-            ),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// A running node.
 pub struct Node {
@@ -156,38 +105,13 @@ impl Node {
         for endpoint in &config.listeners {
             drop(bind(endpoint).await.map_err(StartError::Bind)?);
         }
-        let data_dir = DataDir::open(&env, &config.data_dir, config.node_id, is_alone)
-            .await
-            .map_err(StartError::DataDir)?;
-        let data_dir = Arc::new(data_dir);
-        banner(&config, &data_dir);
-        warn_of_weak_storage(&env, &data_dir);
+        let data_dir = Arc::new(storage::open(&env, &config, is_alone).await?);
 
         health.enter(Stage::Recovering);
-        let options = LogManagerOptions {
-            // Compaction frees space, so it may go on where produce is refused already.
-            cleaner_free_bytes_min: env.disk.space(&data_dir.path).map_or(0, |space| {
-                disk_space::reserve_of(config.disk_reserve_bytes, space) / 2
-            }),
-            ..log_options(&config)
-        };
         let progress = Arc::clone(&pages.recovery);
-        let (logs, report) =
-            LogManager::open_with_progress(&env, &data_dir.path, options, progress)
-                .await
-                .map_err(StartError::Log)?;
-
+        let (logs, report) = storage::recover(&env, &config, &data_dir, progress).await?;
         let has_partitions = !logs.all().is_empty();
-        if has_partitions && !report.clean {
-            tracing::info!(
-                event = "recovered",
-                logs = report.logs,
-                journal_frames = report.journal_frames,
-                appends_redone = report.appends_redone,
-                "the node had not stopped cleanly: its logs are as of the journal's last whole frame"
-            );
-        }
-        let unsynced = unsynced(&logs, &report);
+        let unsynced = storage::unsynced(&logs, &report);
 
         health.enter(Stage::Joining);
         let member = Member {
@@ -222,8 +146,7 @@ impl Node {
             Fetchers::new(env.clone(), Arc::clone(&peers)),
             env.rng.uuid(),
         );
-        let limits = config.metadata_snapshots;
-        let raft = start_raft(&env, &data_dir, member, Arc::clone(&peers), limits).await?;
+        let raft = start_raft(&env, &config, &data_dir, member, Arc::clone(&peers)).await?;
         if has_partitions && !raft.is_initialized().await {
             return Err(StartError::NoMetadata(data_dir.path.clone()));
         }
@@ -236,27 +159,10 @@ impl Node {
             controller_runtime::start(&env, &raft, controller_of(&config), Arc::clone(&sessions));
         let (image, image_watch) = watch::channel(Arc::new(MetadataImage::default()));
 
-        let mut listeners = Vec::new();
-        for endpoint in &config.listeners {
-            let (listener, address) = bind(endpoint).await.map_err(StartError::Bind)?;
-            listeners.push((endpoint.name.clone(), listener, address));
-        }
-        let internal = match &config.internal {
-            // The list only forms a cluster; from then on its members count. A node of its own opens it
-            // where it was asked to, for those that are to join it.
-            Some(endpoint)
-                if !is_alone
-                    || raft.metrics().members.len() > 1
-                    || config.given("chronik.internal.listener").is_some() =>
-            {
-                if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
-                    return Err(StartError::NoSecret(endpoint.clone()));
-                }
-                let (listener, address) = bind(endpoint).await.map_err(StartError::Bind)?;
-                Some((listener, internal_address(&config, endpoint, address)))
-            }
-            _ => None,
-        };
+        let (listeners, kafka) = listeners::for_clients(&config).await?;
+        // The list only forms a cluster; from then on its members count.
+        let has_others = !is_alone || raft.metrics().members.len() > 1;
+        let internal = listeners::for_nodes(&config, has_others).await?;
         let (internal, internal_address) = internal.unzip();
         let incarnation = watch::Sender::new(None);
         let formation = Formation::new(
@@ -276,8 +182,7 @@ impl Node {
                 duplicate_max: config.registration_timeout,
             },
         );
-        let kafka: Vec<SocketAddr> = listeners.iter().map(|(_, _, address)| *address).collect();
-        let budgets = budgets(&config);
+        let budgets = budgets::budgets(&config);
         let groups = GroupCoordinator::new(&env, &config, Arc::clone(&replicas), budgets.groups);
         let groups = Arc::new(groups);
         let shared = Arc::new(Shared {
@@ -313,7 +218,7 @@ impl Node {
                 .iter()
                 .map(|d| (d.0.topic_id, d.0.partition))
                 .collect(),
-            advertised: advertised(&config, &kafka),
+            advertised: listeners::advertised(&config, &kafka),
             replicas: Arc::clone(&replicas),
             groups: Arc::clone(&groups),
             data_dir,
@@ -321,7 +226,7 @@ impl Node {
             env,
         });
         let _ = pages.node.set(Arc::clone(&shared));
-        tell_addresses(&shared.config, &kafka, http);
+        listeners::tell_addresses(&shared.config, &kafka, http);
 
         let feed = raft.subscribe();
         task::spawn_owner(
@@ -352,8 +257,9 @@ impl Node {
         tasks.spawn(high_watermarks.keep(Arc::clone(&replicas)));
         tasks.spawn(replicas.watch_deadlines());
         run_beside(&shared, &mut tasks);
-        for (name, listener, _) in listeners {
-            spawn_accept(&shared, &mut tasks, name, listener);
+        for (endpoint, listener) in shared.config.listeners.iter().zip(listeners) {
+            let name = endpoint.name.clone().into();
+            tasks.spawn(accept(Arc::clone(&shared), listener, name));
         }
         Ok(Self {
             shared,
@@ -426,18 +332,6 @@ impl Node {
     }
 }
 
-/// Logs whose newest records were in memory alone, where the node did not stop cleanly.
-fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::Key> {
-    if report.closed_in.is_some() {
-        return Vec::new();
-    }
-    let all = logs.all().into_iter();
-    let in_memory = all.filter(|log| log.class() == Durability::QuorumMemory);
-    in_memory
-        .map(|log| (log.key().topic_id, log.key().partition))
-        .collect()
-}
-
 /// The listed voters; a node without a list is one of its own.
 fn voters(config: &NodeConfig) -> Vec<Voter> {
     if !config.voters.is_empty() {
@@ -452,15 +346,15 @@ fn voters(config: &NodeConfig) -> Vec<Voter> {
 
 async fn start_raft(
     env: &Env,
+    config: &NodeConfig,
     data_dir: &DataDir,
     member: Member,
     peers: Arc<Peers>,
-    snapshots: SnapshotLimits,
 ) -> Result<RaftNode, StartError> {
     let dir = data_dir.path.join("metadata");
     let mut options = RaftOptions::new(env.clone(), dir, member, peers);
     options.cluster_id = *data_dir.cluster_id().borrow();
-    options.snapshots = snapshots;
+    options.snapshots = config.metadata_snapshots;
     RaftNode::start(options).await.map_err(StartError::Metadata)
 }
 
@@ -474,118 +368,6 @@ fn controller_of(config: &NodeConfig) -> Controller {
     })
 }
 
-fn log_options(config: &NodeConfig) -> LogManagerOptions {
-    // What the cluster says comes with its metadata.
-    let image = &MetadataImage::default();
-    LogManagerOptions {
-        journal_file_bytes: config.journal_file_bytes,
-        journal_files_max: config.journal_files_max,
-        checkpoint_bytes: config.checkpoint_bytes_max / 2,
-        upkeep: BrokerSettings { image, config }.log_upkeep(),
-        // Half of what the process may open: connections need the rest.
-        open_files_max: chronik_io::open_files_max() / 2,
-        ..LogManagerOptions::default()
-    }
-}
-
-/// What may be held for clients, by what for.
-struct Budgets {
-    requests: Budget,
-    replies: Budget,
-    /// Large enough, by default, for 5,000 connections and what they leave unread.
-    connections: Budget,
-    /// For opening batches.
-    open_room: OpenRoom,
-    /// As much again as all of these: what groups have committed stays.
-    groups: usize,
-}
-
-/// Of sixteen parts requests have six, the opening of batches two, replies five, connections three.
-fn budgets(config: &NodeConfig) -> Budgets {
-    let total = config.memory_budget_bytes.unwrap_or_else(|| {
-        let quarter = chronik_io::memory_bytes().map_or(BUDGET_BYTES_MAX, |bytes| bytes / 4);
-        usize::try_from(quarter.min(BUDGET_BYTES_MAX)).unwrap_or(usize::MAX)
-    });
-    let part = total / 16;
-    Budgets {
-        requests: Budget::new(part * 6),
-        replies: Budget::new(part * 5),
-        connections: Budget::new((part * 3).max(1 << 20)),
-        open_room: OpenRoom::new(part * 2),
-        groups: total,
-    }
-}
-
-/// What clients are told: the advertised address of the same name, or the one listened on. A
-/// wildcard is no address, so the host's name stands in for it.
-fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpoint> {
-    let listeners = config.listeners.iter().zip(bound);
-    listeners
-        .map(|(listener, bound)| {
-            let mut endpoint = config.told_of(listener).clone();
-            if endpoint.port == 0 {
-                endpoint.port = bound.port();
-            }
-            if endpoint.is_wildcard() {
-                endpoint.host = chronik_io::host_name();
-                tracing::warn!(event = "advertised_guess", listener = %listener.name, advertised = %endpoint, "no advertised address for a wildcard listener: clients are told the host name");
-            }
-            endpoint
-        })
-        .collect()
-}
-
-fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
-    if let Some(kind @ ("tmpfs" | "ramfs" | "nfs" | "overlay" | "fuse" | "cifs" | "9p")) =
-        env.disk.kind(&data_dir.path)
-    {
-        tracing::warn!(
-            event = "weak_storage",
-            kind,
-            "the data directory is on a filesystem whose sync promises little"
-        );
-    }
-}
-
-/// The first line of a start that found its directory in order.
-fn banner(config: &NodeConfig, data_dir: &DataDir) {
-    let cluster_id = *data_dir.cluster_id().borrow();
-    tracing::info!(
-        event = "starting",
-        cluster_id = cluster_id.map(tracing::field::display),
-        node_id = %config.node_id,
-        directory_id = %data_dir.directory_id,
-        data_dir = %data_dir.path.display(),
-        "chronik {}",
-        env!("CARGO_PKG_VERSION")
-    );
-}
-
-fn tell_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
-    for (listener, address) in config.listeners.iter().zip(kafka) {
-        tracing::info!(event = "listening", kafka = %address, listener = %listener.name, "listening for Kafka clients");
-    }
-    if let Some(address) = http {
-        tracing::info!(event = "listening", http = %address, "listening for health checks");
-    }
-}
-
-/// What other nodes are told: what the operator says, or the address in the list of voters, or the
-/// one listened on.
-fn internal_address(config: &NodeConfig, listener: &Endpoint, bound: SocketAddr) -> Endpoint {
-    let told = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
-    let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
-    let listed = listed.and_then(|voter| Endpoint::parse(&voter.address).ok());
-    let mut endpoint = told.or(listed).unwrap_or_else(|| listener.clone());
-    if endpoint.port == 0 {
-        endpoint.port = bound.port();
-    }
-    if endpoint.is_wildcard() {
-        endpoint.host = chronik_io::host_name();
-    }
-    endpoint
-}
-
 /// Tasks that only this node's own state depends on.
 fn run_beside(shared: &Arc<Shared>, tasks: &mut tokio::task::JoinSet<()>) {
     let node = Arc::clone(shared);
@@ -594,14 +376,4 @@ fn run_beside(shared: &Arc<Shared>, tasks: &mut tokio::task::JoinSet<()>) {
     tasks.spawn(async move { node.disk_space.watch().await });
     let node = Arc::clone(shared);
     tasks.spawn(async move { retention::run(&node).await });
-}
-
-fn spawn_accept(
-    shared: &Arc<Shared>,
-    tasks: &mut tokio::task::JoinSet<()>,
-    name: String,
-    listener: TcpListener,
-) {
-    let node = Arc::clone(shared);
-    tasks.spawn(accept(node, listener, name.into()));
 }

@@ -7,7 +7,7 @@ use chronik_protocol::generated as m;
 use chronik_protocol::{
     ApiKey, BatchBuilder, Codec, Limits, Request, Response, decode_response, encode_request,
 };
-use chronik_types::{DirectoryId, Incarnation, LogIndex, PartitionId};
+use chronik_types::{DirectoryId, Incarnation, LogIndex, NodeId, PartitionId};
 
 use super::*;
 use crate::api::{self, Answer};

@@ -1,0 +1,36 @@
+//! How a node's memory for clients is shared out.
+
+use crate::append::OpenRoom;
+use crate::net::budget::Budget;
+use crate::settings::NodeConfig;
+
+/// Held for clients at most, where the settings do not say: this, or a quarter of memory.
+const BUDGET_BYTES_MAX: u64 = 256 << 20;
+
+/// What may be held for clients, by what for.
+pub(super) struct Budgets {
+    pub(super) requests: Budget,
+    pub(super) replies: Budget,
+    /// Large enough, by default, for 5,000 connections and what they leave unread.
+    pub(super) connections: Budget,
+    /// For opening batches.
+    pub(super) open_room: OpenRoom,
+    /// As much again as all of these: what groups have committed stays.
+    pub(super) groups: usize,
+}
+
+/// Of sixteen parts requests have six, the opening of batches two, replies five, connections three.
+pub(super) fn budgets(config: &NodeConfig) -> Budgets {
+    let total = config.memory_budget_bytes.unwrap_or_else(|| {
+        let quarter = chronik_io::memory_bytes().map_or(BUDGET_BYTES_MAX, |bytes| bytes / 4);
+        usize::try_from(quarter.min(BUDGET_BYTES_MAX)).unwrap_or(usize::MAX)
+    });
+    let part = total / 16;
+    Budgets {
+        requests: Budget::new(part * 6),
+        replies: Budget::new(part * 5),
+        connections: Budget::new((part * 3).max(1 << 20)),
+        open_room: OpenRoom::new(part * 2),
+        groups: total,
+    }
+}

@@ -1,0 +1,84 @@
+//! Where a node listens, and what clients and other nodes are told of that.
+
+use std::net::SocketAddr;
+
+use chronik_io::net::TcpListener;
+
+use super::StartError;
+use crate::net::listener::bind;
+use crate::settings::{Endpoint, NodeConfig};
+
+/// The Kafka listeners and their addresses, in the order of the settings.
+pub(super) async fn for_clients(
+    config: &NodeConfig,
+) -> Result<(Vec<TcpListener>, Vec<SocketAddr>), StartError> {
+    let mut bound = Vec::new();
+    for endpoint in &config.listeners {
+        bound.push(bind(endpoint).await.map_err(StartError::Bind)?);
+    }
+    Ok(bound.into_iter().unzip())
+}
+
+/// The internal listener, and what other nodes are told. A node of its own opens it only where it was
+/// asked to, for those that are to join it.
+pub(super) async fn for_nodes(
+    config: &NodeConfig,
+    has_others: bool,
+) -> Result<Option<(TcpListener, Endpoint)>, StartError> {
+    let is_wanted = has_others || config.given("chronik.internal.listener").is_some();
+    let Some(endpoint) = config.internal.as_ref().filter(|_| is_wanted) else {
+        return Ok(None);
+    };
+    if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
+        return Err(StartError::NoSecret(endpoint.clone()));
+    }
+    let (listener, address) = bind(endpoint).await.map_err(StartError::Bind)?;
+    Ok(Some((
+        listener,
+        internal_address(config, endpoint, address),
+    )))
+}
+
+/// What clients are told: the advertised address of the same name, or the one listened on. A
+/// wildcard is no address, so the host's name stands in for it.
+pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpoint> {
+    let listeners = config.listeners.iter().zip(bound);
+    listeners
+        .map(|(listener, bound)| {
+            let mut endpoint = config.told_of(listener).clone();
+            if endpoint.port == 0 {
+                endpoint.port = bound.port();
+            }
+            if endpoint.is_wildcard() {
+                endpoint.host = chronik_io::host_name();
+                tracing::warn!(event = "advertised_guess", listener = %listener.name, advertised = %endpoint, "no advertised address for a wildcard listener: clients are told the host name");
+            }
+            endpoint
+        })
+        .collect()
+}
+
+pub(super) fn tell_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
+    for (listener, address) in config.listeners.iter().zip(kafka) {
+        tracing::info!(event = "listening", kafka = %address, listener = %listener.name, "listening for Kafka clients");
+    }
+    if let Some(address) = http {
+        tracing::info!(event = "listening", http = %address, "listening for health checks");
+    }
+}
+
+/// What other nodes are told: what the operator says, or the address in the list of voters, or the
+/// one listened on.
+fn internal_address(config: &NodeConfig, listener: &Endpoint, bound: SocketAddr) -> Endpoint {
+    let told = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
+    let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
+    let listed = listed.and_then(|voter| Endpoint::parse(&voter.address).ok());
+    let mut endpoint = told.or(listed).unwrap_or_else(|| listener.clone());
+    if endpoint.port == 0 {
+        endpoint.port = bound.port();
+    }
+    if endpoint.is_wildcard() {
+        endpoint.host = chronik_io::host_name();
+    }
+    endpoint
+}

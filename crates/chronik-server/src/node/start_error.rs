@@ -1,0 +1,59 @@
+//! Why a node does not start, in words that say what to do.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use chronik_io::MOVE_ASIDE;
+use chronik_raft::RaftStartError;
+use chronik_types::NodeId;
+
+use crate::data_dir::DataDirError;
+use crate::formation::{self, Voter};
+use crate::net::listener::BindError;
+use crate::settings::Endpoint;
+
+/// Why a node did not start.
+#[derive(Debug)]
+pub enum StartError {
+    /// The data directory cannot be used.
+    DataDir(DataDirError),
+    /// The logs cannot be recovered.
+    Log(chronik_log::OpenError),
+    /// The metadata log cannot be used.
+    Metadata(RaftStartError),
+    /// This data directory has partitions and no metadata log: with a new one they would be deleted.
+    NoMetadata(PathBuf),
+    /// An address cannot be listened on.
+    Bind(BindError),
+    /// Other machines could reach the address for nodes, and pass for one.
+    NoSecret(Endpoint),
+    /// An empty directory, and a list of voters that this node is not in.
+    NotListed(NodeId, Vec<Voter>),
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DataDir(error) => error.fmt(f),
+            Self::Log(error) => error.fmt(f),
+            Self::Metadata(error) => error.fmt(f),
+            Self::NoMetadata(dir) => write!(
+                f,
+                "{} has partitions, and its metadata log is missing or empty. {MOVE_ASIDE}",
+                dir.display()
+            ),
+            Self::Bind(error) => error.fmt(f),
+            Self::NoSecret(endpoint) => write!(
+                f,
+                "{endpoint} is for the nodes of a cluster and not a loopback address: give all of them the same --cluster-secret-file"
+            ),
+            Self::NotListed(node, voters) => write!(
+                f,
+                "the data directory is in no cluster, and node {node} is not among the voters that form one, {}: pass --join HOST:PORT of one of their nodes, or another --node-id",
+                formation::list(voters)
+            ),
+        }
+    }
+}
+
+impl std::error::Error for StartError {}

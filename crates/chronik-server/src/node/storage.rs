@@ -1,0 +1,109 @@
+//! The first stages of a start: the data directory, and the recovery of its logs.
+
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_io::Env;
+use chronik_log::{LogManager, LogManagerOptions, Progress, RecoveryReport};
+use chronik_types::Durability;
+
+use super::StartError;
+use crate::broker_settings::BrokerSettings;
+use crate::data_dir::DataDir;
+use crate::settings::NodeConfig;
+use crate::{disk_space, replication};
+
+/// Locks the directory, or makes it.
+pub(super) async fn open(
+    env: &Env,
+    config: &NodeConfig,
+    is_alone: bool,
+) -> Result<DataDir, StartError> {
+    let data_dir = DataDir::open(env, &config.data_dir, config.node_id, is_alone)
+        .await
+        .map_err(StartError::DataDir)?;
+    banner(config, &data_dir);
+    warn_of_weak_storage(env, &data_dir);
+    Ok(data_dir)
+}
+
+/// Opens all logs, as of the journal's end.
+pub(super) async fn recover(
+    env: &Env,
+    config: &NodeConfig,
+    data_dir: &DataDir,
+    progress: Arc<Progress>,
+) -> Result<(LogManager, RecoveryReport), StartError> {
+    let options = LogManagerOptions {
+        // Compaction frees space, so it may go on where produce is refused already.
+        cleaner_free_bytes_min: env.disk.space(&data_dir.path).map_or(0, |space| {
+            disk_space::reserve_of(config.disk_reserve_bytes, space) / 2
+        }),
+        ..log_options(config)
+    };
+    let (logs, report) = LogManager::open_with_progress(env, &data_dir.path, options, progress)
+        .await
+        .map_err(StartError::Log)?;
+    if !report.clean && !logs.all().is_empty() {
+        tracing::info!(
+            event = "recovered",
+            logs = report.logs,
+            journal_frames = report.journal_frames,
+            appends_redone = report.appends_redone,
+            "the node had not stopped cleanly: its logs are as of the journal's last whole frame"
+        );
+    }
+    Ok((logs, report))
+}
+
+/// Logs whose newest records were in memory alone, where the node did not stop cleanly.
+pub(super) fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::Key> {
+    if report.closed_in.is_some() {
+        return Vec::new();
+    }
+    let all = logs.all().into_iter();
+    let in_memory = all.filter(|log| log.class() == Durability::QuorumMemory);
+    in_memory
+        .map(|log| (log.key().topic_id, log.key().partition))
+        .collect()
+}
+
+fn log_options(config: &NodeConfig) -> LogManagerOptions {
+    // What the cluster says comes with its metadata.
+    let image = &MetadataImage::default();
+    LogManagerOptions {
+        journal_file_bytes: config.journal_file_bytes,
+        journal_files_max: config.journal_files_max,
+        checkpoint_bytes: config.checkpoint_bytes_max / 2,
+        upkeep: BrokerSettings { image, config }.log_upkeep(),
+        // Half of what the process may open: connections need the rest.
+        open_files_max: chronik_io::open_files_max() / 2,
+        ..LogManagerOptions::default()
+    }
+}
+
+fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
+    if let Some(kind @ ("tmpfs" | "ramfs" | "nfs" | "overlay" | "fuse" | "cifs" | "9p")) =
+        env.disk.kind(&data_dir.path)
+    {
+        tracing::warn!(
+            event = "weak_storage",
+            kind,
+            "the data directory is on a filesystem whose sync promises little"
+        );
+    }
+}
+
+/// The first line of a start that found its directory in order.
+fn banner(config: &NodeConfig, data_dir: &DataDir) {
+    let cluster_id = *data_dir.cluster_id().borrow();
+    tracing::info!(
+        event = "starting",
+        cluster_id = cluster_id.map(tracing::field::display),
+        node_id = %config.node_id,
+        directory_id = %data_dir.directory_id,
+        data_dir = %data_dir.path.display(),
+        "chronik {}",
+        env!("CARGO_PKG_VERSION")
+    );
+}
