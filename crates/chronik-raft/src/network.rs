@@ -77,6 +77,19 @@ pub(crate) struct Peer {
 }
 
 impl Network {
+    /// Whether a member answers at all, if later than a heartbeat may.
+    pub(crate) async fn is_there(&self, to: Member, address: &Address) -> bool {
+        let (class, nothing) = (RpcClass::Heartbeat, rpc::encode_forgotten(None));
+        let peer = self.peer(to, address, class);
+        let asked = peer.call(
+            class,
+            RpcKind::Forgotten,
+            &nothing,
+            self.timing.append_timeout,
+        );
+        asked.await.is_ok()
+    }
+
     fn peer(&self, to: Member, address: &Address, class: RpcClass) -> Peer {
         Peer {
             network: self.clone(),
@@ -144,10 +157,10 @@ impl Peer {
         request: &AppendRequest,
         option: &RPCOption,
     ) -> impl Future<Output = Result<AppendResponse, RPCError<TypeConfig>>> + Send + use<> {
-        // One without entries may wait for the sync of those before it; a heartbeat never does.
+        // One without entries may wait for the sync of those before it; a heartbeat gives way to the next.
         let is_heartbeat = request.entries.is_empty() && self.class == RpcClass::Heartbeat;
         let (class, timeout) = if is_heartbeat {
-            (self.class, option.soft_ttl())
+            (self.class, option.hard_ttl())
         } else {
             (RpcClass::Append, self.network.timing.append_timeout)
         };
@@ -220,7 +233,7 @@ impl Peer {
         let told = self.call(
             RpcClass::Heartbeat,
             RpcKind::Forgotten,
-            &rpc::encode_forgotten(&had),
+            &rpc::encode_forgotten(Some(&had)),
             self.network.timing.election_max,
         );
         // Its process ends over it, without an answer.

@@ -13,6 +13,7 @@ mod contact;
 mod membership;
 #[cfg(test)]
 mod tests;
+mod unanswered;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{MetadataEntry, MetadataImage};
-use chronik_io::{Env, ExitCode, MOVE_ASIDE};
+use chronik_io::{Env, ExitCode, MOVE_ASIDE, task};
 use chronik_types::{ClusterId, Instant, LogIndex};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError};
@@ -171,7 +172,7 @@ impl RaftNode {
         let raft = Raft::new(
             options.member,
             Arc::new(config),
-            network,
+            network.clone(),
             log.clone(),
             machine,
         )
@@ -186,6 +187,8 @@ impl RaftNode {
             contact.clone(),
             stopping.clone(),
         );
+        let making_way = unanswered::make_way(network, raft.clone());
+        task::spawn_owner(&env.exit, "raft answers", making_way);
         let node = Self {
             inner: Arc::new(Inner {
                 env,

@@ -77,7 +77,7 @@ impl Default for SnapshotLimits {
 /// election timeout; the latter only where the leader's connections do not tell that it is gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RaftTiming {
-    /// How often a leader says that it is there.
+    /// How often a leader says that it is there. openraft does not count an answer that takes longer.
     pub heartbeat: Duration,
     /// The shortest silence after which a follower asks for votes.
     pub election_min: Duration,
@@ -92,11 +92,20 @@ pub struct RaftTiming {
 }
 
 impl Default for RaftTiming {
+    /// For voters in one region: 75 ms.
     fn default() -> Self {
+        Self::for_round_trip(Duration::from_millis(75))
+    }
+}
+
+impl RaftTiming {
+    /// For voters that answer each other within this time; failover takes five to ten times as long.
+    #[must_use]
+    pub fn for_round_trip(longest: Duration) -> Self {
         Self {
-            heartbeat: Duration::from_millis(75),
-            election_min: Duration::from_millis(200),
-            election_max: Duration::from_millis(400),
+            heartbeat: longest,
+            election_min: longest * 8 / 3,
+            election_max: longest * 16 / 3,
             append_timeout: Duration::from_secs(10),
             snapshot_timeout: Duration::from_secs(10),
             propose_timeout: Duration::from_secs(30),

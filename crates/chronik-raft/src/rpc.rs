@@ -34,7 +34,7 @@ pub enum RpcKind {
     PreVote,
     /// A leader asks another to take over.
     TransferLeader,
-    /// A member is told what it had acknowledged and has no more.
+    /// A member is told what it had acknowledged and has no more. If that is nothing, it just answers.
     Forgotten,
     /// A part of a snapshot.
     SnapshotChunk,
@@ -287,9 +287,9 @@ pub(crate) fn decode_transfer_response(
 }
 
 /// The last entry that a member is known to have had.
-pub(crate) fn encode_forgotten(had: &LogId) -> Vec<u8> {
+pub(crate) fn encode_forgotten(had: Option<&LogId>) -> Vec<u8> {
     let mut w = Writer::default();
-    wire::write_optional_log_id(&mut w, Some(had));
+    wire::write_optional_log_id(&mut w, had);
     w.bytes
 }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
 use chronik_io::{Env, task};
-use chronik_raft::{Member, RaftNode, RaftOptions};
+use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use tokio::sync::watch;
 
 pub use self::start_error::StartError;
@@ -355,6 +355,7 @@ async fn start_raft(
     let mut options = RaftOptions::new(env.clone(), dir, member, peers);
     options.cluster_id = *data_dir.cluster_id().borrow();
     options.snapshots = config.metadata_snapshots;
+    options.timing = RaftTiming::for_round_trip(config.quorum_round_trip_max);
     RaftNode::start(options).await.map_err(StartError::Metadata)
 }
 

@@ -534,6 +534,13 @@ pub const SETTINGS: &[Setting] = &[
         "Silence after which the controller takes a node's leaderships away, in milliseconds.",
     ),
     plain(
+        "chronik.quorum.round.trip.max.ms",
+        "75",
+        // With more, an election could outlast `quorum::UNHEARD_MAX`.
+        Kind::Int(75, 250),
+        "Within what time voters answer each other, in milliseconds; the same on all. More for voters in several regions; a lost controller is replaced after five to ten times this.",
+    ),
+    plain(
         "initial.broker.registration.timeout.ms",
         "60000",
         Kind::Int(1, i32::MAX as i64),

@@ -12,8 +12,6 @@ use openraft::ChangeMembers;
 use super::RaftNode;
 use crate::types::{Address, Member};
 
-/// Between the lost connection's followers, so that their votes do not split.
-const STAGGER: Duration = Duration::from_millis(100);
 /// The lease is over then, by everybody's clock.
 const LEASE_MARGIN: Duration = Duration::from_millis(10);
 
@@ -72,9 +70,11 @@ impl RaftNode {
             return;
         }
         let lease = self.inner.timing.election_max + LEASE_MARGIN;
+        // Between the lost connection's followers, so that their votes do not split.
+        let stagger = self.inner.timing.election_min / 2;
         let clock = &self.inner.env.clock;
         clock
-            .sleep_until(clock.now() + lease + STAGGER * rank)
+            .sleep_until(clock.now() + lease + stagger * rank)
             .await;
         if *self.inner.leadership.borrow() == before {
             // A stopped core is the watcher's to notice.

@@ -235,7 +235,7 @@ async fn a_node_whose_log_lacks_what_it_had_ends_and_says_what_to_do() {
             from: Member::from(2),
             to: me,
         };
-        let had = rpc::encode_forgotten(&crate::wire::log_id(1, had));
+        let had = rpc::encode_forgotten(Some(&log_id(1, had)));
         let answer = node.handle_rpc(RpcKind::Forgotten, envelope.seal(&had));
         tokio::time::timeout(std::time::Duration::from_secs(1), answer)
     };

@@ -56,6 +56,8 @@ pub struct NodeConfig {
     pub broker_heartbeat_interval: Duration,
     /// `broker.session.timeout.ms`
     pub broker_session_timeout: Duration,
+    /// `chronik.quorum.round.trip.max.ms`
+    pub quorum_round_trip_max: Duration,
     /// `initial.broker.registration.timeout.ms`, only while another process runs as this node.
     pub registration_timeout: Duration,
     /// `replica.lag.time.max.ms`
@@ -219,6 +221,7 @@ impl NodeConfig {
             default_replication_factor: read.optional("default.replication.factor")?,
             broker_heartbeat_interval: heartbeat,
             broker_session_timeout: session,
+            quorum_round_trip_max: read.millis("chronik.quorum.round.trip.max.ms")?,
             registration_timeout: read.millis("initial.broker.registration.timeout.ms")?,
             replica_lag_max: read.millis("replica.lag.time.max.ms")?,
             high_watermark_interval: read
