@@ -294,12 +294,17 @@ impl Leader {
     /// committed by them with the in-sync replicas of before.
     pub fn keep_settings(&mut self, settings: LeaderSettings) {
         self.settings = settings;
+        // A follower may have got another class first. On an idle partition it says nothing again, and
+        // would lag for ever by what it said then (I12).
+        for follower in &mut self.followers {
+            follower.complete_if_at(self.log.log_end, settings.durability);
+        }
     }
 
     /// The topic's settings changed. Returns the high watermark if it moved; [`Self::check`] says
     /// who is in sync by the new ones.
     pub fn on_settings(&mut self, settings: LeaderSettings) -> Option<Offset> {
-        self.settings = settings;
+        self.keep_settings(settings);
         self.advance()
     }
 

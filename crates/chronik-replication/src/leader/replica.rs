@@ -91,11 +91,10 @@ impl Replica {
         self.fetch_offset = Some(fetch.fetch_offset);
         // What lies above the fetch offset is not known to be the leader's.
         self.durable_offset = fetch.durable_offset.map(|end| end.min(fetch.fetch_offset));
-        let position = self.position(durability);
-        if position >= Some(log_end) {
-            self.progress = Progress::Complete;
+        if self.complete_if_at(log_end, durability) {
             return;
         }
+        let position = self.position(durability);
         let caught_up_at = match self.progress {
             Progress::Complete => Some(now),
             Progress::Behind {
@@ -108,6 +107,15 @@ impl Replica {
             target: log_end,
             target_at: now,
         };
+    }
+
+    /// Takes note if it holds the leader's whole log, and tells whether it does.
+    pub(super) fn complete_if_at(&mut self, log_end: Offset, durability: Durability) -> bool {
+        let is_complete = self.position(durability) >= Some(log_end);
+        if is_complete {
+            self.progress = Progress::Complete;
+        }
+        is_complete
     }
 
     /// The leader's log has grown to `log_end`: whoever held everything did so until now, however

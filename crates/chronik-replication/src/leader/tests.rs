@@ -386,3 +386,16 @@ fn a_new_leader_says_when_it_knows_all_that_an_earlier_one_may_have_told() {
         assert_eq!(new.has_caught_up(), has_caught_up);
     }
 }
+
+#[test]
+fn a_follower_that_is_in_quorum_memory_before_its_idle_leader_stays_in_sync() {
+    let mut leader = leader(&[ME, TWO], 7, 7, 2);
+    let mut whole = fetch(TWO, 7);
+    whole.durable_offset = None;
+    let _ = leader.on_fetch(seconds(1), &whole, at(0), &all).unwrap();
+    let mut memory = settings(2);
+    memory.durability = Durability::QuorumMemory;
+    assert_eq!(leader.on_settings(memory), None);
+    // It has nothing more to say.
+    assert_eq!(leader.check(seconds(100), &all).proposal, None);
+}
