@@ -171,6 +171,11 @@ impl Session {
             return;
         };
         copy.told.0 = copy.told.0.max(held.high_watermark);
+        if held.log_start < copy.told.1 {
+            // Its log may have been busy when it heard of the deletion.
+            copy.told.1 = held.log_start;
+            self.news.mark(index);
+        }
         let (partition, epoch) = (Arc::clone(&copy.partition), copy.epoch);
         if let Err(refused) = partition.on_copied(self.follower, incarnation, epoch, held) {
             let number = copy.number;

@@ -234,8 +234,11 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
             high_watermark: Offset::ZERO,
         },
     });
+    // Its log was busy when it heard of the deletion.
+    let mut unmoved = CopyRequest::new(Incarnation::new(2));
+    unmoved.held.push((1, request.begin[0].held));
     let mut told = Vec::new();
-    for request in [request, CopyRequest::new(Incarnation::new(2))] {
+    for request in [request, CopyRequest::new(Incarnation::new(2)), unmoved] {
         requests.send((1, request.encode())).await.unwrap();
         let (_, answer) = outbox.recv().await.unwrap();
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
@@ -247,6 +250,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
     let two = Some(Offset::new(2));
     assert_eq!(told[0], [(Some(Offset::ZERO), two)]);
     assert_eq!(told[1], [(Some(Offset::new(1)), two)]);
+    assert_eq!(told[2], told[1]);
 }
 
 #[tokio::test]
