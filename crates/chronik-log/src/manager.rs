@@ -20,7 +20,7 @@ mod remover;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use chronik_io::Env;
@@ -281,13 +281,13 @@ impl LogManager {
         done.await.map_err(|_| LogError::Closed)
     }
 
-    /// Who is told when durable ends move. Replaces the one before.
-    pub fn set_listener(&self, listener: Arc<dyn DurableListener>) {
+    /// Who is told when durable ends move. Replaces the one before. Weak, as it may own the logs.
+    pub fn set_listener(&self, listener: Weak<dyn DurableListener>) {
         self.shared.set_listener(listener);
     }
 
     /// Who says up to where logs may be compacted. Without it, that is their durable end.
-    pub fn set_stable_offsets(&self, stable_offsets: Arc<dyn StableOffsets>) {
+    pub fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
         self.shared.set_stable_offsets(stable_offsets);
     }
 

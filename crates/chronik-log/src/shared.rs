@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pub(crate) appended: AtomicU64,
     /// Log files kept open.
     pub(crate) open_files: AtomicUsize,
-    listener: Mutex<Option<Arc<dyn DurableListener>>>,
+    listener: Mutex<Option<Weak<dyn DurableListener>>>,
     /// Weak: the manager and the journal's writer own the logs, and logs point here.
     dirty: Mutex<BTreeMap<LogId, Weak<PartitionLog>>>,
     /// Logs of which something may have become worth compacting. Weak as well.
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) cleaning: Notify,
     /// Held during a compaction: one at a time, so that there is one map of keys.
     pub(crate) cleaning_alone: tokio::sync::Mutex<()>,
-    stable_offsets: Mutex<Option<Arc<dyn StableOffsets>>>,
+    stable_offsets: Mutex<Option<Weak<dyn StableOffsets>>>,
     gone: Mutex<Vec<String>>,
     deletions: Mutex<Vec<Deletion>>,
     /// Directories about to be renamed: by how many deletions, and the log that waits.
@@ -99,12 +99,12 @@ impl Shared {
         }
     }
 
-    pub(crate) fn set_listener(&self, listener: Arc<dyn DurableListener>) {
+    pub(crate) fn set_listener(&self, listener: Weak<dyn DurableListener>) {
         *lock(&self.listener) = Some(listener);
     }
 
     pub(crate) fn tell_listener(&self, advanced: &[(Arc<PartitionLog>, Offset)]) {
-        let listener = lock(&self.listener).clone();
+        let listener = lock(&self.listener).as_ref().and_then(Weak::upgrade);
         if let Some(listener) = listener {
             listener.on_durable(advanced);
         }
@@ -132,7 +132,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn set_stable_offsets(&self, stable_offsets: Arc<dyn StableOffsets>) {
+    pub(crate) fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
         *lock(&self.stable_offsets) = Some(stable_offsets);
     }
 
@@ -140,7 +140,7 @@ impl Shared {
     pub(crate) fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
         let source = lock(&self.stable_offsets).clone();
         match source {
-            Some(source) => source.stable_end(log),
+            Some(source) => source.upgrade()?.stable_end(log),
             None => Some(log.offsets().durable_end),
         }
     }

@@ -167,6 +167,8 @@ pub(crate) struct Partition {
 struct State {
     role: Role,
     rules: Arc<ProduceRules>,
+    /// The class of its topic, if the log could not be given it.
+    class_owed: Option<Durability>,
     next_waiter: u64,
     /// Appends that wait, by the offset (exclusive) that must be reached.
     for_durable: BTreeMap<(Offset, u64), Reply>,
@@ -226,6 +228,7 @@ impl Partition {
                     epoch: LeaderEpoch::new(-1),
                 }),
                 rules,
+                class_owed: None,
                 next_waiter: 0,
                 for_durable: BTreeMap::new(),
                 for_committed: BTreeMap::new(),
@@ -379,6 +382,11 @@ impl Partition {
         }
     }
 
+    /// Notes which class its log is to have and has not; returns what was noted before.
+    pub(crate) fn owe_class(&self, class: Option<Durability>) -> Option<Durability> {
+        std::mem::replace(&mut self.lock().class_owed, class)
+    }
+
     fn leader_settings(&self, rules: &ProduceRules) -> LeaderSettings {
         LeaderSettings {
             durability: self.log.class(),
@@ -397,8 +405,12 @@ impl Partition {
     ) -> Result<Append, ProduceError> {
         self.check_online()?;
         let mut state = self.lock();
-        let since = state.led_since;
+        let (since, class_owed) = (state.led_since, state.class_owed);
         let leader = state.leader()?;
+        if class_owed == Some(Durability::QuorumFsync) {
+            // The acknowledgement would promise a sync (I1).
+            return Err(ProduceError::Log(AppendError::Busy));
+        }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
         let epoch = leader.epoch();
         let appended = write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;

@@ -4,6 +4,7 @@
 //! Keeps I4: images are shown in the order of the metadata log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_raft::MetadataFeed;
@@ -13,6 +14,9 @@ use crate::coordinator::GroupCoordinator;
 use crate::internal::Peers;
 use crate::replica_manager::ReplicaManager;
 
+/// Between two attempts to give logs their durability class.
+const CLASS_RETRY: Duration = Duration::from_secs(1);
+
 /// Runs until the metadata log ends.
 pub(crate) async fn publish(
     mut feed: MetadataFeed,
@@ -21,7 +25,20 @@ pub(crate) async fn publish(
     peers: Arc<Peers>,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
-    while let Some(update) = feed.next().await {
+    let mut retry = tokio::time::interval(CLASS_RETRY);
+    loop {
+        let update = tokio::select! {
+            biased;
+            _ = retry.tick(), if replicas.owes_class() => {
+                // Here, so that it happens between two changes.
+                let shown = Arc::clone(&image.borrow());
+                replicas.apply_configs(&shown).await;
+                retry.reset();
+                continue;
+            }
+            update = feed.next() => update,
+        };
+        let Some(update) = update else { return };
         if !update.delta.brokers.is_empty() {
             peers.set_addresses(&update.image);
         }

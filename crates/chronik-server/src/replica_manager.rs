@@ -41,6 +41,8 @@ pub(crate) struct ReplicaManager {
     incarnation_id: Uuid,
     /// Whether the metadata knows this process.
     is_registered: AtomicBool,
+    /// See [`Self::owes_class`].
+    owes_class: AtomicBool,
     partitions: RwLock<BTreeMap<Key, Arc<Partition>>>,
     /// Partitions that this node should hold and whose logs cannot be opened.
     unopened: RwLock<BTreeSet<Key>>,
@@ -63,16 +65,15 @@ impl ReplicaManager {
             fetchers,
             incarnation_id,
             is_registered: AtomicBool::new(false),
+            owes_class: AtomicBool::new(false),
             partitions: RwLock::default(),
             unopened: RwLock::default(),
             traffic: Traffic::default(),
         });
+        manager.logs.set_listener(Arc::<Self>::downgrade(&manager));
         manager
             .logs
-            .set_listener(Arc::clone(&manager) as Arc<dyn DurableListener>);
-        manager
-            .logs
-            .set_stable_offsets(Arc::clone(&manager) as Arc<dyn StableOffsets>);
+            .set_stable_offsets(Arc::<Self>::downgrade(&manager));
         manager
     }
 

@@ -24,7 +24,7 @@ async fn a_window_of_many_partitions_costs_one_sync_and_tells_the_listener_once(
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let listener = Arc::new(Listener::default());
-    manager.set_listener(Arc::clone(&listener) as Arc<dyn DurableListener>);
+    manager.set_listener(Arc::<Listener>::downgrade(&listener));
     let logs: Vec<_> = (0..100)
         .map(|n| {
             manager

@@ -54,10 +54,15 @@ impl ReplicaManager {
             }
         }
         self.unopened_mut().remove(&key);
-        self.partitions
+        let before = self
+            .partitions
             .write()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, partition);
+            .insert(key, Arc::clone(&partition));
+        if before.is_none() {
+            // The journal has found nobody to tell of what was copied since it got its role.
+            partition.on_durable(partition.log.offsets().durable_end);
+        }
     }
 
     /// Whether this node's log is damaged, and whoever leads has all that was committed: a cleanly

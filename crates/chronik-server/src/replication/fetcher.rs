@@ -9,7 +9,7 @@
 //! that one and keeps the newer. After a broken connection every stream begins anew.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,13 +31,14 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// What is copied from one node.
 #[derive(Default)]
 pub(crate) struct Source {
-    partitions: Mutex<BTreeMap<Key, Arc<Partition>>>,
+    /// Weak, as they point here.
+    partitions: Mutex<BTreeMap<Key, Weak<Partition>>>,
     /// Partitions to look at: other metadata, or more is durable.
     pub(crate) marks: Marks<Key>,
 }
 
 impl Source {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Arc<Partition>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<Partition>>> {
         self.partitions
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -46,7 +47,7 @@ impl Source {
     /// It is copied from there from now on, or in another leader epoch.
     pub(crate) fn add(&self, partition: &Arc<Partition>) {
         let key = partition.key();
-        self.lock().insert(key, Arc::clone(partition));
+        self.lock().insert(key, Arc::downgrade(partition));
         self.marks.mark(key);
     }
 
@@ -145,12 +146,16 @@ struct Conversation {
 impl Fetcher {
     async fn run(self) {
         let (mut pause, mut told) = (RETRY_MIN, false);
+        // They outlive a connection: nothing else has a paused partition looked at again.
+        let mut pauses = BTreeSet::new();
         loop {
             let mut conversation = Conversation {
                 changed: self.source.lock().keys().copied().collect(),
+                pauses,
                 ..Conversation::default()
             };
             let why = self.converse(&mut conversation).await;
+            pauses = conversation.pauses;
             if conversation.has_answer {
                 (pause, told) = (RETRY_MIN, false);
             }
@@ -228,7 +233,7 @@ impl Conversation {
     fn request(&mut self, fetcher: &Fetcher) -> CopyRequest {
         let mut request = CopyRequest::new(fetcher.incarnation);
         for key in std::mem::take(&mut self.changed) {
-            let partition = fetcher.source.lock().get(&key).cloned();
+            let partition = fetcher.source.lock().get(&key).and_then(Weak::upgrade);
             let next = partition
                 .as_ref()
                 .map_or(NextFetch::Elsewhere, |p| p.next_fetch(fetcher.leader));
