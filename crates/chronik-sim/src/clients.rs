@@ -8,6 +8,7 @@ mod auto_create;
 mod group_wire;
 mod keyed;
 mod members;
+mod restless;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::auto_create::Made;
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;
+pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::upkeep::Upkeep;
 use crate::recorder::Recorder;
 
@@ -56,6 +58,7 @@ pub(crate) struct Clients {
     pub(crate) upkeep: Upkeep,
     pub(crate) keys: Keys,
     pub(crate) made: Made,
+    pub(crate) restless: Restless,
 }
 
 fn at(partition: PartitionId) -> TopicPartition {

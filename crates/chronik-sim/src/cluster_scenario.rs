@@ -14,6 +14,7 @@
 //! Absent: a process that stands still while its own clock goes on; here its timers end in time.
 
 mod blows;
+mod compacted;
 mod disks;
 mod keys;
 mod strangers;
@@ -25,6 +26,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use chronik_controller::MetadataImage;
 use chronik_log::PartitionLog;
+use chronik_protocol::Record;
 use chronik_raft::Member;
 use chronik_server::{Onlooker, Replica};
 use chronik_types::{Offset, PartitionId, TopicId, TopicName};
@@ -32,7 +34,7 @@ use tracing::Level;
 
 use self::blows::Blow;
 pub use self::blows::Kind;
-use crate::clients::{Clients, KEYED};
+use crate::clients::{Clients, KEYED, RESTLESS};
 use crate::machine::{Machine, Plan, Variant};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::trouble::millis;
@@ -76,6 +78,7 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
     world.start_clients(clients);
     world.start("upkeep", clients.clone().keep_up());
     world.start("keys", clients.clone().write_keys());
+    world.start("operators", clients.clone().unsettle());
     world.start("askers", clients.clone().ask_for_missing_topics());
     if only.is_none() {
         // Where a majority may form the cluster the third may still be to come: until then a second
@@ -104,7 +107,7 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
         tell_ends(world);
     }
     equal?;
-    compare_replicas(world);
+    compare_replicas(world, clients);
     keys::compare(world, clients);
     Ok(())
 }
@@ -163,7 +166,7 @@ fn replicas(world: &World<'_>) -> Vec<Vec<Replica>> {
 /// Retention looks at segments, which end elsewhere after some restarts: a replica may have deleted
 /// more than its leader, and never less.
 fn ends_are_equal(world: &World<'_>) -> bool {
-    common_image(world).is_some()
+    is_whole(world)
         && replicas(world).iter().all(|replicas| {
             let leads = |replica: &&Replica| replica.standing.is_some_and(|now| now.leads);
             let leader = replicas.iter().find(leads);
@@ -187,28 +190,45 @@ fn tell_ends(world: &World<'_>) {
     }
 }
 
-/// I2, byte by byte. What is compacted differs from node to node.
-fn compare_replicas(world: &World<'_>) {
+/// I2, from where all replicas of a partition begin.
+fn compare_replicas(world: &World<'_>, clients: &Clients) {
     for replicas in replicas(world) {
-        let key = replicas[0].log.key().clone();
-        if key.topic.is_internal() || key.topic.as_str() == KEYED {
-            continue;
-        }
+        let key = replicas[0].log.key();
         let starts = replicas.iter().map(|one| one.log.offsets().log_start);
         let start = starts.max().unwrap_or(Offset::ZERO);
-        let bytes = replicas.iter().map(|one| contents(&one.log, start));
-        let bytes: Vec<_> = bytes.collect();
-        if bytes.iter().any(|other| *other != bytes[0]) {
-            let name = name(&key.topic, key.partition);
-            let sizes: Vec<_> = bytes
+        let by_records = |mut acknowledged: Vec<Record>| {
+            acknowledged.retain(|record| record.offset >= start.get());
+            let all = replicas
                 .iter()
-                .map(|bytes| bytes.as_ref().map(Bytes::len))
-                .collect();
-            world.recorder.violation(format_args!(
-                "I2: the replicas of {name} hold different batches ({sizes:?} bytes)"
-            ));
+                .map(|one| compacted::records(&one.log, start));
+            let all = all.collect::<Result<Vec<_>, _>>()?;
+            let was_unclean = world.watch.was_led_uncleanly((key.topic_id, key.partition));
+            compacted::judge(&all, &acknowledged, was_unclean)
+        };
+        let compared = match key.topic.as_str() {
+            RESTLESS => by_records(clients.restless.acknowledged(key.partition)),
+            topic if topic == KEYED || key.topic.is_internal() => by_records(Vec::new()),
+            _ => by_bytes(&replicas, start),
+        };
+        if let Err(wrong) = compared {
+            let name = name(&key.topic, key.partition);
+            world
+                .recorder
+                .violation(format_args!("I2: {name}: {wrong}"));
         }
     }
+}
+
+fn by_bytes(replicas: &[Replica], start: Offset) -> Result<(), String> {
+    let all = replicas.iter().map(|one| contents(&one.log, start));
+    let all = all.collect::<Result<Vec<_>, _>>()?;
+    if all.iter().all(|bytes| *bytes == all[0]) {
+        return Ok(());
+    }
+    let sizes: Vec<_> = all.iter().map(Bytes::len).collect();
+    Err(format!(
+        "the replicas hold different batches ({sizes:?} bytes)"
+    ))
 }
 
 fn name(topic: &TopicName, partition: PartitionId) -> String {

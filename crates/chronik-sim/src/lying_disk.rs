@@ -1,6 +1,7 @@
 //! A disk that says "synced" and has not: what a node on it loses, the checker must find.
 //!
-//! Only files whose path contains a given word are lied about, so that the node comes up again.
+//! Only commits to files whose path contains a given word are lied about, and not that of a file's
+//! header, so that the node comes up again.
 
 use std::future::ready;
 use std::io;
@@ -14,7 +15,7 @@ use chronik_io::fs::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 #[derive(Debug)]
 pub(crate) struct LyingDisk {
     pub(crate) honest: Arc<dyn Disk>,
-    /// What the paths of the files contain that are never made durable.
+    /// What the paths of the files contain whose commits are not durable.
     pub(crate) about: &'static str,
 }
 
@@ -101,10 +102,14 @@ impl File for LyingFile {
     }
 
     fn sync(&self) -> IoFuture<()> {
-        Box::pin(ready(Ok(())))
+        self.0.sync()
     }
 
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
-        Box::pin(ready(self.0.write_at(&bufs, offset)))
+        if offset == 0 {
+            return self.0.commit(bufs, offset);
+        }
+        // Not even written: a power cut would keep some, and the node would see the holes between them.
+        Box::pin(ready(Ok(())))
     }
 }

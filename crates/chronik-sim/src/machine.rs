@@ -108,6 +108,16 @@ impl Plan {
         }
     }
 
+    /// Of a journal file, and between two checkpoints.
+    const fn journal_bytes(&self) -> &'static str {
+        match self.variant {
+            // Small, so that files fill, roll and are checkpointed within seconds.
+            Variant::Honest => "1048576",
+            // A second file would tell the node what the first one lacks: it is the checker that is tried.
+            Variant::LyingJournal => "33554432",
+        }
+    }
+
     /// How long a follower may lag.
     fn lag_max(&self) -> &'static str {
         match self.seed % 5 {
@@ -196,6 +206,12 @@ fn slow(disk: SimDisk) -> SimDisk {
     disk
 }
 
+/// What a clock that is right shows, in milliseconds since 1970.
+pub(crate) fn wall_millis() -> i64 {
+    let elapsed = turmoil::sim_elapsed().unwrap_or_default().as_millis();
+    WALL_START + i64::try_from(elapsed).unwrap_or_default()
+}
+
 /// How much a clock is wrong, in milliseconds.
 pub(crate) fn skew_of(rng: &Rng) -> i64 {
     let most = SKEW_MAX.unsigned_abs();
@@ -235,6 +251,8 @@ struct State {
     poses_as: usize,
     /// How much its wall clock is wrong.
     skew_ms: i64,
+    /// Settings beyond those of the plan.
+    settings: Vec<(&'static str, &'static str)>,
     /// That of the present node.
     clock: Option<Clock>,
     onlooker: Option<Onlooker>,
@@ -259,6 +277,7 @@ impl Host {
                 1 => 0,
                 _ => skew_of(&skew),
             },
+            settings: Vec::new(),
             clock: None,
             onlooker: None,
         };
@@ -301,6 +320,11 @@ impl Host {
     /// The next node claims to be that of another machine.
     pub(crate) fn pose_as(&self, at: usize) {
         self.state().poses_as = at;
+    }
+
+    /// The next nodes have this setting too.
+    pub(crate) fn set(&self, name: &'static str, value: &'static str) {
+        self.state().settings.push((name, value));
     }
 
     /// Its wall clock jumps, and is wrong by this much from now on.
@@ -360,11 +384,9 @@ impl Host {
                 about: "/journal/",
             }),
         };
-        let elapsed = turmoil::sim_elapsed().unwrap_or_default().as_millis();
-        let wall = WALL_START + i64::try_from(elapsed).unwrap_or_default();
         let clock = {
             let mut state = self.state();
-            let clock = Clock::simulated(Timestamp::from_millis(wall + state.skew_ms));
+            let clock = Clock::simulated(Timestamp::from_millis(wall_millis() + state.skew_ms));
             state.clock.insert(clock).clone()
         };
         let life = incarnation + 1_000_003 * *at as u64;
@@ -405,9 +427,8 @@ impl Host {
             ("broker.session.timeout.ms", &*session),
             ("replica.lag.time.max.ms", plan.lag_max()),
             ("leader.imbalance.check.interval.seconds", "3"),
-            // Small, so that files fill, roll and are checkpointed within seconds.
-            ("chronik.journal.file.bytes", "1048576"),
-            ("chronik.checkpoint.max.bytes", "1048576"),
+            ("chronik.journal.file.bytes", plan.journal_bytes()),
+            ("chronik.checkpoint.max.bytes", plan.journal_bytes()),
             ("offsets.topic.segment.bytes", "1048576"),
             ("log.cleaner.backoff.ms", "200"),
             ("log.retention.check.interval.ms", "1000"),
@@ -419,6 +440,7 @@ impl Host {
             // Not what this machine has.
             ("chronik.memory.budget.bytes", "67108864"),
         ];
+        let settings = settings.into_iter().chain(self.state().settings.clone());
         let given = settings.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::Flag));
         let mut config = NodeConfig::resolve(given).expect("the settings above are legal");
         config.metadata_snapshots = plan.metadata_snapshots();

@@ -10,7 +10,7 @@ use chronik_verify::history::{Operation, Outcome};
 use chronik_verify::{History, check};
 use tracing::Level;
 
-use crate::clients::{Clients, Groups, KEYED, Keys, Made, Upkeep};
+use crate::clients::{Clients, Groups, KEYED, Keys, Made, Restless, Upkeep};
 use crate::event_log::EventLog;
 use crate::machine::{DATA_DIR, Plan, addresses};
 use crate::node_log::NodeLog;
@@ -118,6 +118,7 @@ pub(crate) fn run(
         stopping: Arc::new(AtomicBool::new(false)),
         groups: Groups::default(),
         upkeep: Upkeep::default(),
+        restless: Restless::default(),
         keys: Keys::default(),
         made: Made::default(),
     };

@@ -76,15 +76,31 @@ impl Nodes<'_, '_> {
         self.world.kill_for_good(place(node));
     }
 
-    /// On no disk a sync of the metadata log ends for a while.
-    pub fn hang_metadata(&mut self, lasts: Duration) -> Result<(), Stuck> {
+    /// All nodes have this setting from their next start on.
+    pub fn set(&mut self, name: &'static str, value: &'static str) {
+        for machine in self.world.nodes() {
+            machine.host.set(name, value);
+        }
+    }
+
+    /// From now on a message between this node and another takes so long, there and back.
+    pub fn move_away(&mut self, node: NodeId, round_trip: Duration) {
+        let (sim, machines) = (&self.world.sim, self.world.nodes());
+        let far = machines[place(node)].name;
+        for other in machines.iter().filter(|other| other.name != far) {
+            sim.set_link_latency(far, other.name, round_trip / 2);
+        }
+    }
+
+    /// On all disks a fault strikes the files of this folder for a while.
+    pub fn with_fault(&mut self, folder: &str, fault: Fault, lasts: Duration) -> Result<(), Stuck> {
         let disks = self.world.nodes().iter().map(|node| node.disk.clone());
-        let files = format!("{DATA_DIR}/metadata/*");
-        let hung: Vec<_> = disks
-            .map(|disk| (disk.inject(&files, Fault::HungSync), disk))
+        let files = format!("{DATA_DIR}/{folder}/*");
+        let struck: Vec<_> = disks
+            .map(|disk| (disk.inject(&files, fault), disk))
             .collect();
         let ran = self.world.run_for(lasts);
-        for (fault, disk) in hung {
+        for (fault, disk) in struck {
             disk.heal(fault);
         }
         ran

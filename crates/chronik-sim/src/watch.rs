@@ -25,6 +25,8 @@ pub(crate) struct Watch {
     high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
     applied: BTreeMap<Life, LogIndex>,
+    /// Up to where a partition was written in `quorum-memory`.
+    in_memory: BTreeMap<Partition, Offset>,
     /// What is told once: it may be so for many steps.
     reported: BTreeSet<(Partition, NodeId)>,
 }
@@ -62,8 +64,15 @@ impl Watch {
             let Some(standing) = leader.standing.filter(|standing| standing.leads) else {
                 continue;
             };
-            // In the other class a power cut may take it.
-            if leader.log.class() == Durability::QuorumMemory {
+            // What was committed in the other class a power cut may take. A node shows an entry once
+            // it has carried it out.
+            let name = &leader.log.key().topic;
+            let told = shown(&machines[*at]).map(|image| image.durability(name));
+            let in_memory = self.in_memory.entry(*partition).or_default();
+            if [told, Some(leader.log.class())].contains(&Some(Durability::QuorumMemory)) {
+                *in_memory = leader.log.offsets().log_end.max(*in_memory);
+            }
+            if standing.high_watermark <= *in_memory {
                 continue;
             }
             let topic = image.topic_by_id(partition.0);
@@ -81,8 +90,9 @@ impl Watch {
                 let Some(replica) = replicas.get(&(*partition, place(*node))) else {
                     continue;
                 };
-                // One whose disk has lost something is in sync until it has registered.
-                if replica.standing.is_none() && machines[place(*node)].disk_changes > 0 {
+                // One whose disk has lost something is in sync until its registration is shown.
+                let machine = &machines[place(*node)];
+                if machine.disk_changes > 0 && !machine.is_ready() {
                     continue;
                 }
                 let durable = replica.log.offsets().durable_end;
@@ -129,7 +139,7 @@ impl Watch {
     }
 
     /// Whether committed records may have gone, as where only memory promised to keep them.
-    fn was_led_uncleanly(&self, (topic, partition): Partition) -> bool {
+    pub(crate) fn was_led_uncleanly(&self, (topic, partition): Partition) -> bool {
         // The mark goes when all have followed, which may be before this looks again.
         self.images.values().any(|image| {
             let topic = image.topic_by_id(topic);
@@ -176,6 +186,10 @@ impl Watch {
             }
         }
     }
+}
+
+fn shown(machine: &Machine) -> Option<Arc<MetadataImage>> {
+    machine.onlooker()?.image()
 }
 
 /// What the controller has decided about partitions since the image before.

@@ -56,7 +56,7 @@ pub(crate) struct World<'a> {
     holds: BTreeSet<Link>,
     /// The power of a machine goes then, whatever else happens.
     power_cuts: BTreeSet<(Duration, usize)>,
-    watch: Watch,
+    pub(crate) watch: Watch,
 }
 
 impl World<'_> {

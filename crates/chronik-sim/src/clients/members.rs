@@ -111,7 +111,7 @@ impl Clients {
     /// After all faults and members: what the groups have committed.
     pub(crate) async fn read_committed_offsets(&self, process: u32) {
         for group in GROUPS {
-            let read = async {
+            let read = || async {
                 let wire = GroupWire::connect(&self.addresses, group).await?;
                 let all: Vec<i32> = partitions().map(PartitionId::get).collect();
                 let invoked = self.recorder.stamp();
@@ -119,7 +119,16 @@ impl Clients {
                 record_committed(&self.recorder, process, invoked, (group, None), &committed);
                 Ok::<_, Failed>(())
             };
-            if let Err(failed) = read.await {
+            let mut outcome = read().await;
+            if let Err(Failed::Refused(
+                ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress,
+            )) = outcome
+            {
+                // Leaderships go back to preferred replicas when all is well, once.
+                sleep(Duration::from_millis(500)).await;
+                outcome = read().await;
+            }
+            if let Err(failed) = outcome {
                 let text = format!("no committed offsets of {group} after the faults: {failed}");
                 self.recorder.violation(text);
             }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use chronik_log::PartitionLog;
-use chronik_protocol::{BatchIter, RecordIter};
 use chronik_server::Replica;
 use chronik_types::Offset;
 
-use super::{NODES, contents, replicas};
+use super::compacted::records;
+use super::{NODES, replicas};
 use crate::clients::{Clients, KEYED, KeyedRecord, LastRecords, value_of};
 use crate::world::World;
 
@@ -36,23 +36,16 @@ pub(super) fn compare(world: &World<'_>, clients: &Clients) {
 
 /// The last record of each key in a log.
 fn last_records(log: &PartitionLog) -> Result<LastRecords, String> {
-    let bytes = contents(log, log.offsets().log_start)?;
     let mut last = BTreeMap::new();
-    for batch in BatchIter::new(&bytes) {
-        let (at, header) = batch.map_err(|error| error.to_string())?;
-        let batch = bytes.slice(at..at + header.size());
-        let records = RecordIter::new(&batch, usize::MAX).map_err(|error| error.to_string())?;
-        for record in records {
-            let record = record.map_err(|error| error.to_string())?;
-            let offset = Offset::new(record.offset);
-            let damaged = || format!("the record at {offset} is damaged");
-            let key = record.key.ok_or_else(damaged)?;
-            let version = match &record.value {
-                Some(value) => Some(value_of(value).ok_or_else(damaged)?),
-                None => None,
-            };
-            last.insert(key, KeyedRecord { offset, version });
-        }
+    for record in records(log, log.offsets().log_start)?.into_values() {
+        let offset = Offset::new(record.offset);
+        let damaged = || format!("the record at {offset} is damaged");
+        let key = record.key.ok_or_else(damaged)?;
+        let version = match &record.value {
+            Some(value) => Some(value_of(value).ok_or_else(damaged)?),
+            None => None,
+        };
+        last.insert(key, KeyedRecord { offset, version });
     }
     Ok(last)
 }

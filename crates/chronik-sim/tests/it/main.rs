@@ -67,12 +67,28 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() 
 
 fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
     let (mut snapshots, mut compacted) = (0, false);
+    let mut unseen = vec![
+        "compacted",
+        "durability_changed",
+        "replica_deleted",
+        "resetting",
+        "unclean_leader",
+    ];
     for seed in seeds {
         let report = cluster(seed);
         snapshots += report.snapshots_installed;
         compacted |= report.keys_compacted;
         assert_clean("cluster", seed, &report);
+        for line in report
+            .log
+            .text()
+            .lines()
+            .filter(|line| line.contains("restless"))
+        {
+            unseen.retain(|event| !line.contains(&format!("event=\"{event}\"")));
+        }
     }
+    assert!(unseen.is_empty(), "the restless topic is spared {unseen:?}");
     assert!(snapshots > 0, "no seed installs a snapshot of the metadata");
     assert!(compacted, "no seed compacts the topic with keys");
 }
@@ -101,11 +117,13 @@ fn three_nodes_keep_their_promises_through_every_trouble_seeds_46_to_60() {
 /// Three nodes with one kind of trouble; whether the log says all of this about it.
 fn says(kind: &str, all: &[&str]) {
     let kind = kind.parse().expect("it is a kind");
-    let report = cluster_scenario::run(1, Some(kind), Level::INFO);
-    assert!(report.violations.is_empty(), "{:#?}", report.violations);
-    for words in all {
-        assert!(report.log.text().contains(words), "nobody says {words:?}");
-    }
+    // It depends on whom the trouble strikes: a controller with an old copy of its disk just catches up.
+    let is_said = (1..=3).any(|seed| {
+        let report = cluster_scenario::run(seed, Some(kind), Level::INFO);
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        all.iter().all(|words| report.log.text().contains(words))
+    });
+    assert!(is_said, "nobody says {all:?}");
 }
 
 #[test]

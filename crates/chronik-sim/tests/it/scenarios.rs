@@ -2,7 +2,9 @@
 //!
 //! All times are virtual and follow from the seed: a limit is kept in every run, or in none.
 
+mod classes;
 mod clients;
+mod distance;
 mod metadata;
 mod start;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_client::{Connection, NewTopic};
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
+use chronik_io::fs::sim::Fault;
 use chronik_protocol::generated as m;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic};
 use chronik_sim::Stuck;
@@ -209,7 +210,7 @@ fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afte
             let _ = connect(&addresses).await.create_topic(&topic).await;
         });
         // A proposal has half a minute.
-        nodes.hang_metadata(Duration::from_secs(35))?;
+        nodes.with_fault("metadata", Fault::HungSync, Duration::from_secs(35))?;
         nodes.until_whole()?;
         Ok(())
     });

@@ -1,0 +1,178 @@
+//! A topic to which an operator does everything at once, through all trouble: it is compacted, loses its
+//! oldest records, changes its class, moves between nodes and may be led uncleanly.
+//!
+//! Each of these has its own tests; what goes wrong is where two of them meet replication.
+//! Absent: anybody who reads the topic. Its replicas are compared in the end.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{
+    Acks, ClientError, ConfigChange, Connection, Producer, ProducerOptions, ProducerRecord,
+};
+use chronik_io::Rng;
+use chronik_protocol::Record;
+use chronik_protocol::generated::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_verify::history::Value;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{Clients, PARTITIONS, content, partitions};
+use crate::machine::wall_millis;
+use crate::trouble::{coin, millis};
+
+pub(crate) const RESTLESS: &str = "restless";
+/// So few that compaction leaves gaps, within batches and between them.
+const KEYS: u64 = 12;
+/// It is hardly ever written to.
+const IDLE: PartitionId = PartitionId::new(2);
+/// After this long something else is tried.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What was acknowledged with `acks=all`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Restless(Arc<Mutex<Vec<(PartitionId, Record)>>>);
+
+impl Restless {
+    fn lock(&self) -> MutexGuard<'_, Vec<(PartitionId, Record)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn acknowledged(&self, partition: PartitionId) -> Vec<Record> {
+        let all = self.lock();
+        let there = all.iter().filter(|(at, _)| *at == partition);
+        there.map(|(_, record)| record.clone()).collect()
+    }
+}
+
+impl Clients {
+    /// Makes the topic, and gives it no rest until it is told to stop.
+    pub(crate) async fn unsettle(self) -> turmoil::Result {
+        let configs = [
+            ("cleanup.policy", "compact,delete"),
+            ("segment.ms", "500"),
+            ("min.cleanable.dirty.ratio", "0.1"),
+            ("unclean.leader.election.enable", "true"),
+        ];
+        self.make_topic(RESTLESS, PARTITIONS, &configs).await;
+        let mut operators = JoinSet::new();
+        for (process, partition) in (81..).zip(partitions()) {
+            operators.spawn(self.clone().operate(self.rng(process), partition));
+        }
+        operators.join_all().await;
+        Ok(())
+    }
+
+    async fn operate(self, rng: Rng, partition: PartitionId) {
+        while !self.is_stopping() {
+            let step = async {
+                match rng.below(12) {
+                    0 => self.reconfigure(&rng).await,
+                    1 => self.reassign(&rng, partition).await,
+                    // The next record would make up for what somebody forgot to say.
+                    _ if partition == IDLE && rng.below(30) > 0 => Ok(()),
+                    _ => self.write_some(&rng, partition).await,
+                }
+            };
+            if let Ok(Err(error)) = timeout(PATIENCE, Box::pin(step)).await {
+                self.recorder
+                    .note(format_args!("{RESTLESS}-{partition}: {error}"));
+            }
+            sleep(millis(&rng, 0, 500)).await;
+        }
+    }
+
+    async fn reconfigure(&self, rng: &Rng) -> Result<(), ClientError> {
+        let (name, values) = match rng.below(4) {
+            0 => ("min.insync.replicas", ["1", "2"]),
+            1 | 2 if self.has_memory_topics => {
+                ("chronik.durability", ["quorum-fsync", "quorum-memory"])
+            }
+            _ => ("cleanup.policy", ["compact,delete", "delete"]),
+        };
+        let value = values[usize::from(coin(rng))];
+        self.recorder
+            .note(format_args!("{RESTLESS} is to have {name}={value}"));
+        let change = [ConfigChange::Set(name.to_owned(), value.to_owned())];
+        self.connect()
+            .await
+            .alter_topic_configs(RESTLESS, &change)
+            .await
+    }
+
+    /// To two nodes or to three, or back from a move that is under way.
+    async fn reassign(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
+        let any = || usize::try_from(rng.below(3)).unwrap_or(0);
+        let nodes = (1..=3).cycle().skip(any()).take(2 + usize::from(coin(rng)));
+        let replicas = (rng.below(5) > 0).then(|| nodes.collect());
+        self.recorder.note(format_args!(
+            "{RESTLESS}-{partition} is to move to {replicas:?}"
+        ));
+        let request = AlterPartitionReassignmentsRequest {
+            topics: vec![ReassignableTopic {
+                name: RESTLESS.into(),
+                partitions: vec![ReassignablePartition {
+                    partition_index: partition.get(),
+                    replicas,
+                }],
+            }],
+            ..Default::default()
+        };
+        let connection = Connection::connect(&self.addresses[any()]).await?;
+        connection.call(&request, 0).await.map(drop)
+    }
+
+    /// Records at once, so that a batch has several. Sometimes those before them go.
+    async fn write_some(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
+        let (client, is_safe) = (self.connect().await, coin(rng));
+        let options = ProducerOptions {
+            acks: if is_safe { Acks::All } else { Acks::Leader },
+            // The last batch of an idempotent producer leaves no gap.
+            idempotent: is_safe && coin(rng),
+            delivery_timeout: PATIENCE,
+            ..ProducerOptions::default()
+        };
+        let producer = Producer::new(client.clone(), options).await?;
+        let mut sent = Vec::new();
+        for _ in 0..=rng.below(6) {
+            let record = ProducerRecord {
+                timestamp: Timestamp::from_millis(wall_millis()),
+                key: Some(Bytes::from(format!("key-{}", rng.below(KEYS)))),
+                value: (rng.below(6) > 0).then(|| content(Value(rng.next_u64()), 0)),
+                ..ProducerRecord::default()
+            };
+            let delivery = producer.send(RESTLESS, Some(partition), record.clone());
+            sent.push((delivery.await?, record));
+        }
+        let mut end = 0;
+        for (delivery, record) in sent {
+            let offset = delivery.await.map_err(|error| error.cause)?.offset;
+            let Some(offset) = offset.filter(|_| is_safe) else {
+                continue;
+            };
+            end = offset.next().get();
+            let record = Record {
+                offset: offset.get(),
+                timestamp: record.timestamp.as_millis(),
+                key: record.key,
+                value: record.value,
+                headers: Vec::new(),
+            };
+            self.restless.lock().push((partition, record));
+        }
+        let start = end - i64::try_from(rng.below(8).pow(2)).unwrap_or(0);
+        if start > 0 && rng.below(8) == 0 {
+            self.recorder.note(format_args!(
+                "{RESTLESS}-{partition} is to begin at {start}"
+            ));
+            client
+                .delete_records(RESTLESS, partition, Some(Offset::new(start)))
+                .await?;
+        }
+        Ok(())
+    }
+}

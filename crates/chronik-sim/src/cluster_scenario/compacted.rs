@@ -1,0 +1,90 @@
+//! Replicas of a compacted partition, record by record: each is compacted at its own time.
+//!
+//! I2: no two hold different records at one offset. I1 and I11: what one of them holds, or what was
+//! acknowledged, another lacks only for a later record of the same key. An unclean election may have
+//! taken both.
+
+use std::collections::BTreeMap;
+
+use chronik_log::PartitionLog;
+use chronik_protocol::{BatchIter, Record, RecordIter};
+use chronik_types::Offset;
+
+use super::contents;
+
+/// By their offsets.
+pub(super) type Records = BTreeMap<i64, Record>;
+
+/// All records of a log from an offset on.
+pub(super) fn records(log: &PartitionLog, start: Offset) -> Result<Records, String> {
+    let bytes = contents(log, start)?;
+    let mut all = Records::new();
+    for batch in BatchIter::new(&bytes) {
+        let (at, header) = batch.map_err(|error| error.to_string())?;
+        let batch = bytes.slice(at..at + header.size());
+        for record in RecordIter::new(&batch, usize::MAX).map_err(|error| error.to_string())? {
+            let record = record.map_err(|error| error.to_string())?;
+            all.insert(record.offset, record);
+        }
+    }
+    // A log may begin inside a batch.
+    Ok(all.split_off(&start.get()))
+}
+
+/// The first thing that is wrong with the replicas, in words.
+pub(super) fn judge(
+    replicas: &[Records],
+    acknowledged: &[Record],
+    was_unclean: bool,
+) -> Result<(), String> {
+    let promised = acknowledged.iter().filter(|_| !was_unclean);
+    for record in replicas.iter().flat_map(Records::values).chain(promised) {
+        let offset = record.offset;
+        for (at, replica) in replicas.iter().enumerate() {
+            match replica.get(&offset) {
+                Some(there) if there == record => {}
+                Some(_) => return Err(format!("replica {at} has another record at {offset}")),
+                None if was_unclean => {}
+                None if replica
+                    .range(offset..)
+                    .any(|(_, later)| later.key == record.key) => {}
+                None => return Err(format!("replica {at} lacks {offset}, the last of its key")),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter is the key of a record, a blank a gap.
+    fn log(keys: &str) -> Records {
+        let record = |(offset, key)| Record {
+            offset,
+            timestamp: 0,
+            key: Some(vec![key].into()),
+            value: None,
+            headers: Vec::new(),
+        };
+        let there = (0..).zip(keys.bytes()).filter(|(_, key)| *key != b' ');
+        there.map(|one| (one.0, record(one))).collect()
+    }
+
+    #[test]
+    fn a_gap_needs_a_later_record_or_an_unclean_election_and_nothing_excuses_a_difference() {
+        for (replicas, acknowledged, is_right, is_right_if_unclean) in [
+            (["aba", " ba"], "aba", true, true),
+            (["aba", "a a"], "", false, true),
+            (["a a", "a a"], " b", false, true),
+            (["aba", "aba"], " c", false, true),
+            (["aba", "bba"], "", false, false),
+        ] {
+            let acknowledged: Vec<_> = log(acknowledged).into_values().collect();
+            let judged =
+                [false, true].map(|was| judge(&replicas.map(log), &acknowledged, was).is_ok());
+            assert_eq!(judged, [is_right, is_right_if_unclean], "{replicas:?}");
+        }
+    }
+}
