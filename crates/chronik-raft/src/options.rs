@@ -99,7 +99,7 @@ impl Default for RaftTiming {
 }
 
 impl RaftTiming {
-    /// For voters that answer each other within this time; failover takes five to ten times as long.
+    /// For voters that answer each other within this time; failover takes five to fifteen times as long.
     #[must_use]
     pub fn for_round_trip(longest: Duration) -> Self {
         Self {

@@ -536,9 +536,9 @@ pub const SETTINGS: &[Setting] = &[
     plain(
         "chronik.quorum.round.trip.max.ms",
         "75",
-        // With more, an election could outlast `quorum::UNHEARD_MAX`.
+        // With more, ordinary elections would outlast `quorum::UNHEARD_MAX`.
         Kind::Int(75, 250),
-        "Within what time voters answer each other, in milliseconds; the same on all. More for voters in several regions; a lost controller is replaced after five to ten times this.",
+        "Within what time voters answer each other, in milliseconds; the same on all. More for voters in several regions; a lost controller is replaced after five to fifteen times this.",
     ),
     plain(
         "initial.broker.registration.timeout.ms",
