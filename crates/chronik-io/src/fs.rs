@@ -28,6 +28,10 @@ pub use sim::SimDisk;
 /// A wait for stable storage. Dropping it does not undo what was asked for.
 pub type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'static>>;
 
+/// The page cache keeps a file in pieces (folios) of at most so many bytes, where pages have 4 KiB. A cut
+/// lets go of whole pieces, and puts zeros into the rest of the one that it goes through.
+pub const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
 /// How [`Disk::open`] opens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
@@ -128,6 +132,21 @@ pub trait File: Debug + Send + Sync + 'static {
     /// the caller then reads where it may block.
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         self.read_at(buf, offset).map(Some)
+    }
+    /// Whether all of a range is in the page cache now, without reading any of it. False where that
+    /// cannot be told.
+    fn is_resident(&self, _offset: u64, _len: usize) -> bool {
+        false
+    }
+    /// Tells it from the other files of its filesystem, whatever its name becomes; `None` where that
+    /// is not known.
+    fn identity(&self) -> Option<u64> {
+        None
+    }
+    /// [`File::set_len`] to less, for a file of which [`crate::net::send_file`] has sent bytes behind
+    /// `len`: sockets that still refer to them keep them as they are. Waits for the device.
+    fn cut_sent(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
     }
     /// A range will be read soon: brings it into the page cache without waiting. A hint.
     fn will_need(&self, _offset: u64, _len: u64) {}

@@ -6,6 +6,8 @@
 
 use std::io;
 
+use crate::fs::File;
+
 #[cfg(not(feature = "sim"))]
 pub use tokio::net::{
     TcpListener, TcpStream,
@@ -79,6 +81,54 @@ pub async fn connect(addr: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+/// Sends up to `len` bytes at `offset` of a file from the page cache without copying them
+/// (`sendfile`), as soon as the socket takes any. Returns how many, at least one. `None` means that
+/// the caller has to read them: they are not resident or not there, `is_good` has said no, or this
+/// cannot be done here.
+///
+/// The socket refers to the pages until the peer has them, also after this process has ended: see
+/// [`File::cut_sent`]. `is_good` is asked after all waiting. Cancel-safe.
+#[cfg(all(target_os = "linux", not(feature = "sim")))]
+pub async fn send_file(
+    socket: &OwnedWriteHalf,
+    file: &dyn File,
+    offset: u64,
+    len: usize,
+    is_good: impl Fn() -> bool,
+) -> io::Result<Option<usize>> {
+    use rustix::io::{Errno, retry_on_intr};
+
+    let socket: &TcpStream = socket.as_ref();
+    let send = || {
+        // A missing page would make this thread wait for the disk.
+        let Some(fd) = file
+            .descriptor()
+            .filter(|_| file.is_resident(offset, len) && is_good())
+        else {
+            return Ok(None);
+        };
+        let mut at = offset;
+        match retry_on_intr(|| rustix::fs::sendfile(socket, fd, Some(&mut at), len)) {
+            Ok(0) | Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => Ok(None),
+            Ok(sent) => Ok(Some(sent)),
+            Err(error) => Err(error.into()),
+        }
+    };
+    socket.async_io(tokio::io::Interest::WRITABLE, send).await
+}
+
+/// Always `None`: here the caller reads what it wants to send.
+#[cfg(not(all(target_os = "linux", not(feature = "sim"))))]
+pub fn send_file(
+    _socket: &OwnedWriteHalf,
+    _file: &dyn File,
+    _offset: u64,
+    _len: usize,
+    _is_good: impl Fn() -> bool,
+) -> std::future::Ready<io::Result<Option<usize>>> {
+    std::future::ready(Ok(None))
 }
 
 /// Splits `host:port`. The brackets of an IPv6 address are required and taken off.

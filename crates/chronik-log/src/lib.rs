@@ -25,8 +25,8 @@ pub use config::{LogConfig, LogManagerOptions, TimestampType, UpkeepOptions};
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
-    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, LogOffsets, LogRead,
-    Loss, NextDeletion, PartitionKey, PartitionLog, Retained, SegmentInfo,
+    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, Loan, LogOffsets,
+    LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained, SegmentInfo,
 };
 pub use manager::{DurableListener, LogManager, Progress, RecoveryReport, StableOffsets};
 pub use producers::ActiveProducer;

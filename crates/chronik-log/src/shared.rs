@@ -17,7 +17,7 @@ use crate::error::FileError;
 use crate::journal::file::JournalFile;
 use crate::journal::queue::Queue;
 use crate::journal::record::LogId;
-use crate::log::PartitionLog;
+use crate::log::{Loans, PartitionLog};
 use crate::manager::{Bandwidth, DurableListener, StableOffsets};
 use crate::stats::Counters;
 
@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) housekeeping: Notify,
     /// Wakes the remover.
     pub(crate) removing: Notify,
+    /// What the remover waits for.
+    pub(crate) loans: Loans,
     /// Of all compactions.
     pub(crate) cleaning_bandwidth: Bandwidth,
     /// As it is now; `options` has what it was at the start.
@@ -73,6 +75,7 @@ impl Shared {
             files: Files::default(),
             housekeeping: Notify::new(),
             removing: Notify::new(),
+            loans: Loans::default(),
             cleaning_bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
             upkeep: watch::Sender::new(options.upkeep),
             stats: Counters::default(),

@@ -30,6 +30,8 @@ pub struct Encoder {
     message: &'static str,
     version: i16,
     flexible: bool,
+    /// For the fields of bytes to come: how long each is if its content is left out.
+    gaps: std::vec::IntoIter<Option<usize>>,
 }
 
 #[derive(Debug)]
@@ -37,6 +39,8 @@ enum Chunk {
     /// Written here: can still be changed.
     Own(BytesMut),
     Shared(Bytes),
+    /// So many bytes that the sender has elsewhere.
+    Gap(usize),
 }
 
 /// Where a struct counts its tagged fields.
@@ -64,6 +68,7 @@ impl Encoder {
         let chunks = self.chunks.iter().map(|chunk| match chunk {
             Chunk::Own(bytes) => bytes.len(),
             Chunk::Shared(bytes) => bytes.len(),
+            Chunk::Gap(len) => *len,
         });
         chunks.sum::<usize>() + self.tail.len()
     }
@@ -75,19 +80,30 @@ impl Encoder {
 
     /// What was written.
     pub fn finish(self) -> Rope {
-        let mut rope = Rope::default();
-        for chunk in self.chunks {
-            rope.push(match chunk {
-                Chunk::Own(bytes) => bytes.freeze(),
-                Chunk::Shared(bytes) => bytes,
-            });
-        }
-        rope.push(self.tail.freeze());
-        rope
+        self.finish_around_gaps().0
     }
 
-    /// What was written, where the first four bytes were kept for the frame's size.
-    pub(crate) fn finish_frame(mut self) -> Result<Rope, EncodeError> {
+    /// Leaves out the content of fields of bytes; see [`crate::encode_response_around`].
+    pub(crate) fn leave_gaps(&mut self, gaps: Vec<Option<usize>>) {
+        self.gaps = gaps.into_iter();
+    }
+
+    /// What was written up to the first gap, and behind each.
+    pub(crate) fn finish_around_gaps(self) -> (Rope, Vec<Rope>) {
+        let (mut first, mut behind) = (Rope::default(), Vec::new());
+        for chunk in self.chunks.into_iter().chain([Chunk::Own(self.tail)]) {
+            let rope = behind.last_mut().unwrap_or(&mut first);
+            match chunk {
+                Chunk::Own(bytes) => rope.push(bytes.freeze()),
+                Chunk::Shared(bytes) => rope.push(bytes),
+                Chunk::Gap(_) => behind.push(Rope::default()),
+            }
+        }
+        (first, behind)
+    }
+
+    /// Puts the frame's size into the first four bytes, which were kept for it.
+    pub(crate) fn end_frame(&mut self) -> Result<(), EncodeError> {
         let length = self.len() - 4;
         let size = self.int32("frame", length)?.to_be_bytes();
         let first = match self.chunks.first_mut() {
@@ -95,7 +111,7 @@ impl Encoder {
             _ => &mut self.tail,
         };
         first[..4].copy_from_slice(&size);
-        Ok(self.finish())
+        Ok(())
     }
 
     /// Sets the version that the next message is in.
@@ -283,6 +299,14 @@ impl Encoder {
     }
 
     pub(crate) fn bytes(&mut self, value: Option<&Bytes>) -> Result<(), EncodeError> {
+        if self.tagged_depth == 0
+            && let Some(Some(len)) = self.gaps.next()
+        {
+            self.length("bytes", Some(len))?;
+            self.chunks.push(Chunk::Own(self.tail.split()));
+            self.chunks.push(Chunk::Gap(len));
+            return Ok(());
+        }
         self.length("bytes", value.map(Bytes::len))?;
         match value {
             Some(bytes) if bytes.len() >= SHARE_MIN && self.tagged_depth == 0 => {

@@ -129,7 +129,8 @@ pub fn encode_request<R: Request>(
     e.raw(&[0; 4]);
     header.encode(&mut e, R::KEY.request_header_version(version))?;
     request.encode(&mut e, version)?;
-    e.finish_frame()
+    e.end_frame()?;
+    Ok(e.finish())
 }
 
 /// Writes a whole response, its size included.
@@ -138,12 +139,28 @@ pub fn encode_response<R: Response>(
     version: i16,
     response: &R,
 ) -> Result<Rope, EncodeError> {
+    encode_response_around(correlation_id, version, response, Vec::new()).map(|(whole, _)| whole)
+}
+
+/// Writes a response whose sender has some of its records elsewhere, as in a file.
+///
+/// `gaps` has an entry for each field of bytes or records that is not tagged, in the order of the
+/// wire, and may end early. A field with `Some(len)` gets that length in bytes, whatever its value,
+/// and no content. Returns what is to be sent up to the first gap, and behind each.
+pub fn encode_response_around<R: Response>(
+    correlation_id: i32,
+    version: i16,
+    response: &R,
+    gaps: Vec<Option<usize>>,
+) -> Result<(Rope, Vec<Rope>), EncodeError> {
     let mut e = Encoder::with_capacity(256);
+    e.leave_gaps(gaps);
     e.raw(&[0; 4]);
     let header = ResponseHeader { correlation_id };
     header.encode(&mut e, R::KEY.response_header_version(version))?;
     response.encode(&mut e, version)?;
-    e.finish_frame()
+    e.end_frame()?;
+    Ok(e.finish_around_gaps())
 }
 
 /// Reads the header of a response: its correlation id, and everything after the header.
@@ -178,6 +195,40 @@ mod tests {
         ApiVersionsRequest, FetchResponse, MetadataRequest, fetch_response::FetchableTopicResponse,
         fetch_response::PartitionData,
     };
+
+    #[test]
+    fn a_response_whose_gaps_are_filled_is_the_whole_one() {
+        let records = |len: usize| Some(Bytes::from(vec![len.to_le_bytes()[0]; len]));
+        let response = |records: [Option<Bytes>; 5]| FetchResponse {
+            responses: Vec::from(records.map(|records| FetchableTopicResponse {
+                partitions: vec![PartitionData {
+                    records,
+                    ..PartitionData::default()
+                }],
+                ..FetchableTopicResponse::default()
+            })),
+            ..FetchResponse::default()
+        };
+        let whole = response([
+            records(70_000),
+            None,
+            records(5000),
+            records(9),
+            records(200),
+        ]);
+        let around = response([records(0), None, records(5000), records(9), None]);
+        for version in ApiKey::Fetch.request_versions() {
+            let gaps = vec![Some(70_000), None, None, None, Some(200)];
+            let (mut sent, behind) = encode_response_around(7, version, &around, gaps).unwrap();
+            assert_eq!(behind.len(), 2);
+            for (len, rope) in [70_000, 200].into_iter().zip(behind) {
+                sent.push(records(len).unwrap());
+                sent.push(rope.into_bytes());
+            }
+            let whole = encode_response(7, version, &whole).unwrap();
+            assert!(sent.into_bytes() == whole.into_bytes(), "version {version}");
+        }
+    }
 
     #[test]
     fn a_request_reads_back_from_its_frame() {

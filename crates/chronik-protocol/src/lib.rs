@@ -35,7 +35,7 @@ pub use decoder::{DecodeError, Decoder, Limits, Trailing};
 pub use encoder::{EncodeError, Encoder};
 pub use frame::{
     HeaderError, RequestFrame, decode_request_header, decode_response, decode_response_header,
-    encode_request, encode_response,
+    encode_request, encode_response, encode_response_around,
 };
 pub use generated::ApiKey;
 pub use rope::Rope;

@@ -41,16 +41,17 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use chronik_log::Loan;
 use chronik_protocol::{
-    ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
-    Str, decode_request_header, encode_response,
+    ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
+    decode_request_header, encode_response_around,
 };
 
 pub(crate) use fetch::session::FetchSessions;
 
 use crate::net::budget::Reservation;
 use crate::net::connection::PendingAnswer;
-use crate::net::{ConnectionInfo, Frame};
+use crate::net::{ConnectionInfo, Frame, Reply};
 use crate::shared::Shared;
 
 /// Every API that clients are served, by key.
@@ -121,6 +122,8 @@ pub(crate) trait Handler: 'static {
 /// A response, with the room it takes until it is sent.
 pub(crate) struct Handled<R> {
     pub(crate) response: R,
+    /// For each field of records in it, in their order: what is sent in its place. May end early.
+    pub(crate) loans: Vec<Option<Loan>>,
     pub(crate) held: Option<Reservation>,
 }
 
@@ -128,6 +131,7 @@ impl<R> From<R> for Handled<R> {
     fn from(response: R) -> Self {
         Self {
             response,
+            loans: Vec::new(),
             held: None,
         }
     }
@@ -176,7 +180,7 @@ impl RequestRoom {
 pub(crate) enum Answer {
     /// These bytes; what is held is given back once they are sent.
     Reply {
-        rope: Rope,
+        reply: Reply,
         held: Option<Reservation>,
     },
     /// Nothing: a produce with acks=0.
@@ -257,11 +261,15 @@ fn call<H: Handler>(context: Context, frame: RequestFrame, limits: Limits) -> Pe
         let room = Arc::clone(&context.room);
         room.shrink_to(size + charged);
         let node = Arc::clone(&context.node);
-        let Handled { response, held } = H::handle(context, request).await;
+        let Handled {
+            response,
+            loans,
+            held,
+        } = H::handle(context, request).await;
         drop(room);
         node.metrics.errors(&response);
         Ok(Answer::Reply {
-            rope: encode(correlation_id, version, &response)?,
+            reply: encode_with(correlation_id, version, &response, loans)?,
             held,
         })
     })
@@ -279,11 +287,25 @@ fn decode_charged<R: Request>(frame: &RequestFrame, limits: Limits) -> Result<(R
     })
 }
 
-fn encode<R: Response>(correlation_id: i32, version: i16, response: &R) -> Result<Rope, Refused> {
-    encode_response(correlation_id, version, response).map_err(|error| Refused::Unencodable {
+fn encode<R: Response>(correlation_id: i32, version: i16, response: &R) -> Result<Reply, Refused> {
+    encode_with(correlation_id, version, response, Vec::new())
+}
+
+/// As [`encode`], with [`Handled::loans`].
+fn encode_with<R: Response>(
+    correlation_id: i32,
+    version: i16,
+    response: &R,
+    loans: Vec<Option<Loan>>,
+) -> Result<Reply, Refused> {
+    let gaps = loans.iter().map(|loan| loan.as_ref().map(Loan::len));
+    let encoded = encode_response_around(correlation_id, version, response, gaps.collect());
+    let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
         api_key: R::KEY,
         error,
-    })
+    })?;
+    let loans = loans.into_iter().flatten().zip(behind).collect();
+    Ok(Reply { rope, loans })
 }
 
 fn limits(frame: &Frame) -> Limits {

@@ -5,7 +5,8 @@
 //! all of it is taken. Files are made 0640 and directories 0750; a stricter umask narrows that.
 //! Many files are made durable by one `syncfs`, which also writes what nobody asked for: it pays
 //! only where the alternative is hundreds of flushes of the device.
-//! Absent: no io_uring, no O_DIRECT. macOS is best effort: `F_FULLFSYNC` stands for `fdatasync`,
+//! Absent: no io_uring, no appends with O_DIRECT.
+//! macOS is best effort: `F_FULLFSYNC` stands for `fdatasync`,
 //! nothing starts writeback early, and residency is never known.
 
 use std::fs::{DirBuilder, OpenOptions};
@@ -22,6 +23,9 @@ use rustix::io::{Errno, retry_on_intr};
 
 use super::pool::{Pool, Urgency};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
+
+#[cfg(target_os = "linux")]
+mod page_cache;
 
 /// The name of the file in a directory that carries the directory's lock.
 const LOCK_FILE: &str = ".lock";
@@ -193,6 +197,21 @@ impl File for RealFile {
 
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         read_resident(&self.fd, buf, offset)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_resident(&self, offset: u64, len: usize) -> bool {
+        page_cache::is_resident(&self.fd, offset, len)
+    }
+
+    fn identity(&self) -> Option<u64> {
+        Some(rustix::fs::fstat(&self.fd).ok()?.st_ino)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn cut_sent(&self, len: u64) -> io::Result<()> {
+        page_cache::detach(&self.fd, len)?;
+        self.set_len(len)
     }
 
     #[cfg(target_os = "linux")]

@@ -3,6 +3,9 @@
 //!
 //! Whoever reads on where a read ended is found by a mark instead of the index: one `pread` for a
 //! consumer that catches up. A read that may wait for the disk asks for what comes next as well.
+//! Much that is in memory need not be read at all: see `loan`.
+
+pub(super) mod loan;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -184,12 +187,15 @@ impl PartitionLog {
                     continue;
                 }
                 if let Ok(Some((read, position))) = &read {
-                    state.mark(Mark {
-                        next: read.next_offset,
-                        base,
-                        position: *position,
-                        generations,
-                    });
+                    state.mark(
+                        from,
+                        Mark {
+                            next: read.next_offset,
+                            base,
+                            position: *position,
+                            generations,
+                        },
+                    );
                 }
             }
             match (read?, next_base) {
@@ -346,19 +352,19 @@ impl Place {
 }
 
 impl State {
-    /// Remembers where a read ended, in the place of the one that did not go on.
-    fn mark(&mut self, mark: Mark) {
-        self.marks.retain(|old| old.next != mark.next);
+    /// Remembers where a read ended instead of where it began, or of a read that did not go on.
+    fn mark(&mut self, from: Offset, mark: Mark) {
+        self.marks
+            .retain(|old| old.next != from && old.next != mark.next);
         if self.marks.len() == MARKS_MAX {
             self.marks.pop_front();
         }
         self.marks.push_back(mark);
     }
 
-    /// Takes the mark of a read that ended at `from`.
-    fn marked(&mut self, from: Offset) -> Option<Mark> {
-        let at = self.marks.iter().position(|mark| mark.next == from)?;
-        let mark = self.marks.remove(at)?;
+    /// The mark of a read that ended at `from`.
+    fn marked(&self, from: Offset) -> Option<Mark> {
+        let mark = *self.marks.iter().find(|mark| mark.next == from)?;
         (mark.generations == self.generations()).then_some(mark)
     }
 }

@@ -264,6 +264,7 @@ impl PartitionLog {
         for append in &found.appends {
             log.redo(&mut state, append, fetch, keep, now)?;
         }
+        state.segments.iter().try_for_each(Segment::trim)?;
         // One that is not the latest has begun before what was appended since, which knows it; to
         // assign it again would end those that came later.
         for (epoch, start) in &found.epochs {
@@ -436,6 +437,10 @@ impl PartitionLog {
             } else {
                 Segment::open(shared, &self.dir, base, now.as_millis())?
             };
+            if cut_below {
+                // What was appended after the truncation is cut off with it.
+                segment.count_as_lent();
+            }
             if base == last {
                 segment = self.cut_at_point(segment, found, keeps_tail)?;
             }
@@ -524,8 +529,10 @@ impl PartitionLog {
             .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
         if keeps_tail {
             segment.size = size;
-        } else if size < segment.size {
+        } else if size < segment.size && found.cut < point.offset {
             segment.cut(shared, size, point.offset)?;
+        } else if size < segment.size {
+            segment.rewind(shared, size, point.offset)?;
         }
         Ok(segment)
     }

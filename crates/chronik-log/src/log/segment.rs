@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_io::fs::{File, OpenMode};
+use chronik_io::fs::{FOLIO_BYTES_MAX, File, OpenMode};
 use chronik_types::{Offset, Timestamp};
 
 use super::scan::SegmentScan;
@@ -50,6 +50,10 @@ pub(super) struct Segment {
     since_index: u64,
     /// Up to where the disk was asked to begin writing.
     written_back: u64,
+    /// Up to where sockets may refer to its pages.
+    lent_upto: u64,
+    /// Shared with its loans; set by a cut below `lent_upto`.
+    is_void: Option<Arc<AtomicBool>>,
 }
 
 /// So much is written back at a time while a segment grows. A checkpoint would otherwise send all of
@@ -78,6 +82,8 @@ impl Segment {
             written_at: begun,
             since_index: 0,
             written_back: 0,
+            lent_upto: 0,
+            is_void: None,
         }
     }
 
@@ -244,12 +250,66 @@ impl Segment {
         i32::try_from(last_offset.get() - self.base.get()).is_ok()
     }
 
+    /// Bytes below `upto` are lent. What is returned is set if any that were lent are cut off.
+    pub(super) fn lend(&mut self, upto: u64) -> Arc<AtomicBool> {
+        self.lent_upto = self.lent_upto.max(upto);
+        Arc::clone(self.is_void.get_or_insert_default())
+    }
+
+    /// The process before this one may have lent any of it.
+    pub(super) fn count_as_lent(&mut self) {
+        self.lent_upto = self.size;
+    }
+
     /// Cuts the file and everything derived from it to `size`; the caller says what the greatest
     /// timestamp is now.
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
-        file.set_len(size)
+        // Only what is committed is lent, so this takes an unclean election.
+        let cut = if size < self.lent_upto {
+            self.lent_upto = size;
+            if let Some(is_void) = self.is_void.take() {
+                is_void.store(true, Ordering::SeqCst);
+            }
+            file.cut_sent(size)
+        } else {
+            file.set_len(size)
+        };
+        cut.map_err(|e| FileError::new("truncate", &self.path, e))?;
+        self.end_at(shared, size, end)
+    }
+
+    /// [`Self::cut`] before the same batches are written there again, and then [`Self::trim`]. Sockets
+    /// of a process that was killed may still refer to the folio at `size`: it gets no zeros meanwhile.
+    pub(super) fn rewind(
+        &mut self,
+        shared: &Shared,
+        size: u64,
+        end: Offset,
+    ) -> Result<(), FileError> {
+        let file = self.file_to_write(shared)?;
+        // Writing over pages that are not in memory would read them first.
+        let kept = match file.is_resident(size, 1) {
+            true => size.next_multiple_of(FOLIO_BYTES_MAX).min(self.size),
+            false => size,
+        };
+        file.set_len(kept)
             .map_err(|e| FileError::new("truncate", &self.path, e))?;
+        self.end_at(shared, size, end)
+    }
+
+    /// Cuts off what [`Self::rewind`] has left and nothing was written over.
+    pub(super) fn trim(&self) -> Result<(), FileError> {
+        let failed = |e| FileError::new("truncate", &self.path, e);
+        match &self.file {
+            Some(file) if self.dirty && file.len().map_err(failed)? > self.size => {
+                file.set_len(self.size).map_err(failed)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn end_at(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         self.dirty = true;
         self.size = size;
         let disk = &*shared.env.disk;

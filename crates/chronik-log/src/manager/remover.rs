@@ -4,11 +4,13 @@
 //! can be written to: cleaning may be slow, but freeing space may not. What cannot be removed is reported and left for the next start, as is what is still to
 //! be done when the manager closes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_io::fs::OpenMode;
+use chronik_io::fs::{File, OpenMode};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::Bandwidth;
 use crate::error::FileError;
@@ -16,78 +18,116 @@ use crate::shared::{Deletion, Shared};
 
 /// So much is freed per second.
 const BYTES_PER_SECOND: u64 = 1 << 30;
+/// How long a file waits for replies that are being sent from it: Kafka's `file.delete.delay.ms`. A
+/// consumer that is slower loses its connection and asks again.
+const LOANS_MAX: Duration = Duration::from_secs(60);
+
+struct Remover {
+    shared: Arc<Shared>,
+    bandwidth: Bandwidth,
+    /// Files that have lost their name and wait for their loans, which are bounded.
+    lent: JoinSet<(PathBuf, Arc<dyn File>)>,
+}
 
 /// Runs until told to stop.
 pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
-    let bandwidth = Bandwidth::new(Some(BYTES_PER_SECOND));
-    let work = async {
-        loop {
-            for deletion in shared.take_deletions() {
-                if let Err(error) = remove(&shared, &bandwidth, &deletion).await {
-                    tracing::warn!(event = "deletion_failed", %error, "what was deleted could not be removed");
-                }
-            }
-            shared.removing.notified().await;
-        }
-    };
     tokio::select! {
-        () = work => {}
+        () = Remover::new(shared, BYTES_PER_SECOND).work() => {}
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
 }
 
-async fn remove(
-    shared: &Shared,
-    bandwidth: &Bandwidth,
-    deletion: &Deletion,
-) -> Result<(), FileError> {
-    match deletion {
-        Deletion::File(path) => remove_in_steps(shared, bandwidth, path).await,
-        Deletion::Directory { renamed, was } => {
-            let root = &shared.layout.root;
-            let disk = &shared.env.disk;
-            disk.sync_dir(root)
-                .await
-                .map_err(|e| FileError::new("sync", root, e))?;
-            // The old name cannot come back now: the journal may forget it.
-            shared.add_gone(was.iter().cloned().collect());
-            let dir = root.join(renamed);
-            let entries = disk
-                .list(&dir)
-                .map_err(|e| FileError::new("list", &dir, e))?;
-            for entry in entries {
-                remove_in_steps(shared, bandwidth, &dir.join(&entry.name)).await?;
-            }
-            disk.remove_dir(&dir)
-                .map_err(|e| FileError::new("remove", &dir, e))
-        }
+fn report(removed: Result<(), FileError>) {
+    if let Err(error) = removed {
+        tracing::warn!(event = "deletion_failed", %error, "what was deleted could not be removed");
     }
 }
 
-/// Truncates in steps before unlinking: one unlink of a large file stalls every other write.
-async fn remove_in_steps(
-    shared: &Shared,
-    bandwidth: &Bandwidth,
-    path: &Path,
-) -> Result<(), FileError> {
-    let disk = &shared.env.disk;
-    let step = shared.options.delete_step_bytes.max(1);
-    let file = match disk.open(path, OpenMode::ReadWrite) {
-        Ok(file) => file,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(FileError::new("open", path, e)),
-    };
-    let failed = |e| FileError::new("truncate", path, e);
-    let mut len = file.len().map_err(failed)?;
-    while len > step {
-        len -= step;
-        file.set_len(len).map_err(failed)?;
-        let clock = &shared.env.clock;
-        let due = bandwidth.spend(clock.now(), step);
-        clock.sleep_until(due).await;
+impl Remover {
+    fn new(shared: Arc<Shared>, bytes_per_second: u64) -> Self {
+        Self {
+            shared,
+            bandwidth: Bandwidth::new(Some(bytes_per_second)),
+            lent: JoinSet::new(),
+        }
     }
-    disk.remove_file(path)
-        .map_err(|e| FileError::new("remove", path, e))
+
+    async fn work(mut self) {
+        loop {
+            for deletion in self.shared.take_deletions() {
+                report(self.remove(&deletion).await);
+            }
+            tokio::select! {
+                biased;
+                Some(Ok((path, file))) = self.lent.join_next() => {
+                    report(self.cut_in_steps(&path, &*file).await);
+                }
+                () = self.shared.removing.notified() => {}
+            }
+        }
+    }
+
+    async fn remove(&mut self, deletion: &Deletion) -> Result<(), FileError> {
+        let shared = Arc::clone(&self.shared);
+        match deletion {
+            Deletion::File(path) => self.remove_file(path).await,
+            Deletion::Directory { renamed, was } => {
+                let root = &shared.layout.root;
+                let disk = &shared.env.disk;
+                disk.sync_dir(root)
+                    .await
+                    .map_err(|e| FileError::new("sync", root, e))?;
+                // The old name cannot come back now: the journal may forget it.
+                shared.add_gone(was.iter().cloned().collect());
+                let dir = root.join(renamed);
+                let entries = disk
+                    .list(&dir)
+                    .map_err(|e| FileError::new("list", &dir, e))?;
+                for entry in entries {
+                    self.remove_file(&dir.join(&entry.name)).await?;
+                }
+                disk.remove_dir(&dir)
+                    .map_err(|e| FileError::new("remove", &dir, e))
+            }
+        }
+    }
+
+    async fn remove_file(&mut self, path: &Path) -> Result<(), FileError> {
+        let disk = &self.shared.env.disk;
+        let file = match disk.open(path, OpenMode::ReadWrite) {
+            Ok(file) => file,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(e) => return Err(FileError::new("open", path, e)),
+        };
+        if let Some(back) = self.shared.loans.of(&*file) {
+            let path = path.to_owned();
+            self.lent.spawn(async move {
+                let _ = tokio::time::timeout(LOANS_MAX, back).await;
+                (path, file)
+            });
+        } else {
+            self.cut_in_steps(path, &*file).await?;
+        }
+        disk.remove_file(path)
+            .map_err(|e| FileError::new("remove", path, e))
+    }
+
+    /// Leaves one step: freeing a large file at once stalls every other write.
+    async fn cut_in_steps(&self, path: &Path, file: &dyn File) -> Result<(), FileError> {
+        let step = self.shared.options.delete_step_bytes.max(1);
+        let failed = |e| FileError::new("truncate", path, e);
+        let mut len = file.len().map_err(failed)?;
+        while len > step {
+            // To whole steps: a cut within a page, or a folio of pages, puts zeros into the rest of it,
+            // and a socket may still have to send that.
+            len = (len - 1) / step * step;
+            file.set_len(len).map_err(failed)?;
+            let clock = &self.shared.env.clock;
+            let due = self.bandwidth.spend(clock.now(), step);
+            clock.sleep_until(due).await;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -114,15 +154,15 @@ mod tests {
             ..LogManagerOptions::default()
         };
         let root = "/".into();
-        let shared = Shared::new(env, options, Layout { root });
+        let shared = Arc::new(Shared::new(env, options, Layout { root }));
         let path = Path::new("/deleted.log");
         let file = disk.open(path, OpenMode::CreateNew).unwrap();
         file.write_at(&[Bytes::from(vec![7_u8; 10_500])], 0)
             .unwrap();
         drop(file);
         let before = disk.ops();
-        let bandwidth = Bandwidth::new(Some(1000));
-        remove_in_steps(&shared, &bandwidth, path).await.unwrap();
+        let mut remover = Remover::new(Arc::clone(&shared), 1000);
+        remover.remove_file(path).await.unwrap();
         // Ten cuts, and the removal of what is left.
         assert_eq!(disk.ops() - before, 11);
         assert_eq!(

@@ -6,6 +6,7 @@ mod crash;
 mod faults;
 mod inspect;
 mod journal;
+mod loan;
 mod paused_disk;
 mod restart;
 mod retention;

@@ -106,7 +106,7 @@ pub(super) fn unsupported(correlation_id: i32) -> Result<Answer, Refused> {
         ..ApiVersionsResponse::default()
     };
     Ok(Answer::Reply {
-        rope: super::encode(correlation_id, 0, &response)?,
+        reply: super::encode(correlation_id, 0, &response)?,
         held: None,
     })
 }

@@ -18,14 +18,13 @@ use std::time::Duration;
 
 use chronik_protocol::generated::fetch_request::FetchRequest;
 use chronik_protocol::generated::fetch_response::{
-    FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
+    FetchResponse, FetchableTopicResponse, NodeEndpoint,
 };
 use chronik_types::ErrorCode;
 
 use super::{Context, Handled, Handler};
 use crate::partition::{FetchWaiter, Partition};
-use read::{Outcome, Plan, ReadLimits};
-use session::FetchKey;
+use read::{Outcome, PartitionAnswer, Plan, ReadLimits};
 
 pub(super) struct Fetch;
 
@@ -118,7 +117,7 @@ fn failed(code: ErrorCode) -> FetchResponse {
     }
 }
 
-fn respond(context: &Context, session_id: i32, outcome: Outcome) -> Handled<FetchResponse> {
+fn respond(context: &Context, session_id: i32, mut outcome: Outcome) -> Handled<FetchResponse> {
     let image = context.node.image();
     let hints = outcome.hints.iter().filter(|_| context.version >= 16);
     let node_endpoints = hints
@@ -134,7 +133,9 @@ fn respond(context: &Context, session_id: i32, outcome: Outcome) -> Handled<Fetc
         })
         .collect();
     context.node.metrics.fetched(outcome.bytes);
+    let answers = outcome.answers.iter_mut();
     Handled {
+        loans: answers.map(|answer| answer.loan.take()).collect(),
         response: FetchResponse {
             session_id,
             responses: by_topic(outcome.answers),
@@ -146,9 +147,9 @@ fn respond(context: &Context, session_id: i32, outcome: Outcome) -> Handled<Fetc
 }
 
 /// Groups neighbours of the same topic.
-fn by_topic(answers: Vec<(FetchKey, PartitionData)>) -> Vec<FetchableTopicResponse> {
+fn by_topic(answers: Vec<PartitionAnswer>) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
-    for (key, data) in answers {
+    for PartitionAnswer { key, data, .. } in answers {
         match topics.last_mut() {
             Some(last) if last.topic == key.topic && last.topic_id == key.topic_id => {
                 last.partitions.push(data);

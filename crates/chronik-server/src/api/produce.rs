@@ -100,7 +100,7 @@ pub(super) async fn dispatch(
             };
         }
         match encode(correlation_id, version, &response) {
-            Ok(rope) => Answer::Reply { rope, held: None },
+            Ok(reply) => Answer::Reply { reply, held: None },
             Err(refused) => {
                 tracing::error!(event = "unencodable", %refused, "a produce response");
                 Answer::Close

@@ -67,7 +67,7 @@ impl End {
     fn is_violation(&self) -> bool {
         match self {
             Self::Read(ReadEnd::Closed | ReadEnd::Io(_))
-            | Self::Write(WriteEnd::Io(_))
+            | Self::Write(WriteEnd::Io(_) | WriteEnd::Records(_))
             | Self::Idle => false,
             Self::Read(_) | Self::Refused(_) | Self::Write(_) | Self::FailedWithoutReply => true,
         }
@@ -111,6 +111,8 @@ pub(crate) async fn serve(
         .connection_closed(end.is_violation());
     if end.is_violation() {
         tracing::warn!(event = "connection_refused", %peer, %listener, "closing: {end}");
+    } else if matches!(end, End::Write(WriteEnd::Records(_))) {
+        tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing: {end}");
     } else {
         tracing::debug!(event = "connection_closed", %peer, %listener, "closed: {end}");
     }
@@ -213,9 +215,9 @@ impl Connection {
 
     async fn answer(&mut self, answer: Answer) -> Result<(), End> {
         match answer {
-            Answer::Reply { rope, held } => {
-                self.node.metrics.bytes_out(rope.len());
-                self.writer.write(rope, held).await.map_err(End::Write)
+            Answer::Reply { reply, held } => {
+                self.node.metrics.bytes_out(reply.len());
+                self.writer.write(reply, held).await.map_err(End::Write)
             }
             Answer::Nothing => Ok(()),
             Answer::Close => Err(End::FailedWithoutReply),

@@ -13,10 +13,9 @@ use std::io;
 use std::time::Duration;
 
 use chronik_io::net::OwnedWriteHalf;
-use chronik_protocol::Rope;
-use tokio::io::AsyncWriteExt;
 
 use super::budget::{Budget, Reservation};
+use super::reply::{Reply, Sent};
 
 /// A reply that the client does not take for this long ends the connection.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -30,6 +29,8 @@ const PRESSED_BYTES_MIN: usize = 8 << 10;
 pub(super) enum WriteEnd {
     /// The socket failed.
     Io(io::Error),
+    /// Records that were to be sent from a file cannot be had any more.
+    Records(io::Error),
     /// The client took no byte for [`STALL_MAX`].
     Stalled,
     /// The client took so few bytes in a [`STEP`] while others waited for memory.
@@ -42,6 +43,7 @@ impl fmt::Display for WriteEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => write!(f, "writing failed: {error}"),
+            Self::Records(error) => write!(f, "the records of a reply cannot be read: {error}"),
             Self::Stalled => write!(
                 f,
                 "the client took no byte of its reply for {} s",
@@ -83,13 +85,13 @@ impl ReplyWriter {
     /// Writes a whole reply; `held` is its room if it brought any.
     pub(super) async fn write(
         &mut self,
-        mut rope: Rope,
+        mut reply: Reply,
         held: Option<Reservation>,
     ) -> Result<(), WriteEnd> {
         // The whole reply: its buffer stays until its last byte is taken.
-        let size = rope.len();
-        self.write_at_once(&mut rope).await?;
-        if rope.is_empty() {
+        let size = reply.len();
+        self.write_at_once(&mut reply).await?;
+        if reply.is_empty() {
             return Ok(());
         }
         let _room = match held {
@@ -97,36 +99,46 @@ impl ReplyWriter {
             None => self
                 .unread
                 .try_reserve(size)
-                .ok_or(WriteEnd::NoRoom(rope.len()))?,
+                .ok_or(WriteEnd::NoRoom(reply.len()))?,
         };
-        self.write_rest(rope).await
+        self.write_rest(reply).await
     }
 
     /// Writes what the socket takes without waiting.
-    async fn write_at_once(&mut self, rope: &mut Rope) -> Result<(), WriteEnd> {
-        while !rope.is_empty() {
+    async fn write_at_once(&mut self, reply: &mut Reply) -> Result<(), WriteEnd> {
+        while !reply.is_empty() {
             tokio::select! {
                 biased;
-                taken = self.socket.write_buf(rope) => check(taken)?,
+                sent = reply.send(&mut self.socket) => {
+                    if sent.map_err(WriteEnd::Io)? == Sent::MustRead {
+                        break;
+                    }
+                }
                 () = std::future::ready(()) => break,
             }
         }
         Ok(())
     }
 
-    async fn write_rest(&mut self, mut rope: Rope) -> Result<(), WriteEnd> {
+    async fn write_rest(&mut self, mut reply: Reply) -> Result<(), WriteEnd> {
         let mut steps = tokio::time::interval(STEP);
         // The first comes at once.
         steps.tick().await;
         let mut stalled = Duration::ZERO;
-        let mut left = rope.len();
-        while !rope.is_empty() {
+        let mut left = reply.len();
+        while !reply.is_empty() {
             tokio::select! {
                 biased;
-                taken = self.socket.write_buf(&mut rope) => check(taken)?,
+                sent = reply.send(&mut self.socket) => {
+                    if sent.map_err(WriteEnd::Io)? == Sent::MustRead {
+                        reply.read().await.map_err(WriteEnd::Records)?;
+                        // The disk's time is not the client's.
+                        steps.reset();
+                    }
+                }
                 _ = steps.tick() => {
-                    let taken = left - rope.len();
-                    left = rope.len();
+                    let taken = left - reply.len();
+                    left = reply.len();
                     stalled = if taken == 0 { stalled + STEP } else { Duration::ZERO };
                     if stalled >= STALL_MAX {
                         return Err(WriteEnd::Stalled);
@@ -138,13 +150,5 @@ impl ReplyWriter {
             }
         }
         Ok(())
-    }
-}
-
-fn check(taken: io::Result<usize>) -> Result<(), WriteEnd> {
-    match taken {
-        Ok(0) => Err(WriteEnd::Io(io::ErrorKind::WriteZero.into())),
-        Ok(_) => Ok(()),
-        Err(error) => Err(WriteEnd::Io(error)),
     }
 }

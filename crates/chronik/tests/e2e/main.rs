@@ -19,3 +19,5 @@ mod sample;
 mod stop;
 mod traffic;
 mod wire;
+#[cfg(target_os = "linux")]
+mod zero_copy;

@@ -97,6 +97,15 @@ impl File for SimFile {
         self.read_at(buf, offset).map(Some)
     }
 
+    fn identity(&self) -> Option<u64> {
+        Some(self.inode)
+    }
+
+    fn is_resident(&self, _offset: u64, _len: usize) -> bool {
+        self.live()
+            .is_ok_and(|mut state| state.tree.inode(self.inode).content().is_resident())
+    }
+
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
         let mut state = self.live_writable(Errno::BADF)?;
         state.write(self.inode, bufs, offset)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_io::task;
-use chronik_log::{LogRead, PartitionLog, ReadError};
+use chronik_log::{Loan, LogRead, PartitionLog, ReadError};
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
@@ -67,10 +67,38 @@ impl From<PartitionError> for Refusal {
     }
 }
 
+/// What the client is told of one partition.
+pub(super) struct PartitionAnswer {
+    pub(super) key: FetchKey,
+    pub(super) data: PartitionData,
+    /// Its records, if they stay in their file until they are sent; `data` has none then.
+    pub(super) loan: Option<Loan>,
+}
+
+impl PartitionAnswer {
+    /// Bytes of records.
+    pub(super) fn bytes(&self) -> usize {
+        let read = self.data.records.as_ref().map_or(0, Bytes::len);
+        self.loan.as_ref().map_or(read, Loan::len)
+    }
+}
+
+/// Whole batches.
+enum Records {
+    Read(Bytes),
+    Lent(Loan),
+}
+
+impl From<LogRead> for Records {
+    fn from(read: LogRead) -> Self {
+        Self::Read(read.batches)
+    }
+}
+
 /// What one look found.
 #[derive(Default)]
 pub(super) struct Outcome {
-    pub(super) answers: Vec<(FetchKey, PartitionData)>,
+    pub(super) answers: Vec<PartitionAnswer>,
     /// Bytes of records.
     pub(super) bytes: usize,
     /// Leaders to tell the client about.
@@ -152,13 +180,10 @@ impl Plan {
         if wanted > 0 {
             outcome.held = context.node.reply_budget.reserve(wanted).await.ok();
         }
-        let mut left = self.limits.bytes;
         for partition in &self.partitions {
-            let data = self
-                .read_partition(context, partition, left, &mut outcome)
-                .await;
-            left = left.saturating_sub(data.records.as_ref().map_or(0, Bytes::len));
-            outcome.answers.push((partition.key.clone(), data));
+            let answer = self.read_partition(context, partition, &mut outcome).await;
+            outcome.bytes += answer.bytes();
+            outcome.answers.push(answer);
         }
         outcome
     }
@@ -166,8 +191,8 @@ impl Plan {
     /// Counts for their topics the records that the client is sent.
     pub(super) fn count_sent(&self, outcome: &Outcome) {
         // Each partition has its answer, in the same place.
-        for (partition, (_, data)) in self.partitions.iter().zip(&outcome.answers) {
-            let bytes = data.records.as_ref().map_or(0, Bytes::len);
+        for (partition, answer) in self.partitions.iter().zip(&outcome.answers) {
+            let bytes = answer.bytes();
             if let Ok(held) = &partition.found
                 && bytes > 0
             {
@@ -193,14 +218,23 @@ impl Plan {
         &self,
         context: &Context,
         partition: &PlanPartition,
-        left: usize,
         outcome: &mut Outcome,
-    ) -> PartitionData {
+    ) -> PartitionAnswer {
         let request = &partition.request;
+        let answer = |data| PartitionAnswer {
+            key: partition.key.clone(),
+            data,
+            loan: None,
+        };
         let held = match &partition.found {
             Ok(held) => held,
             Err(refusal) => {
-                return refused(context.version, request.partition, *refusal, outcome);
+                return answer(refused(
+                    context.version,
+                    request.partition,
+                    *refusal,
+                    outcome,
+                ));
             }
         };
         let current = epoch(request.current_leader_epoch);
@@ -212,7 +246,12 @@ impl Plan {
         let positions = match positions {
             Ok(positions) => positions,
             Err(error) => {
-                return refused(context.version, request.partition, error.into(), outcome);
+                return answer(refused(
+                    context.version,
+                    request.partition,
+                    error.into(),
+                    outcome,
+                ));
             }
         };
         let mut data = PartitionData {
@@ -229,18 +268,19 @@ impl Plan {
             Ok(Some(diverging)) => {
                 outcome.has_error = true;
                 data.diverging_epoch = diverging;
-                return data;
+                return answer(data);
             }
             Err(code) => {
                 outcome.has_error = true;
-                return failed(request.partition, code);
+                return answer(failed(request.partition, code));
             }
         }
         if let Some(nearer) = self.nearer(context, held) {
             outcome.has_error = true;
             data.preferred_read_replica = nearer.get();
-            return data;
+            return answer(data);
         }
+        let left = self.limits.bytes.saturating_sub(outcome.bytes);
         let max_bytes = size(request.partition_max_bytes).min(left);
         let read = read_records(
             context,
@@ -251,14 +291,17 @@ impl Plan {
             outcome.bytes == 0,
         );
         match read.await {
-            Ok(records) => {
-                outcome.bytes += records.len();
+            Ok(Records::Read(records)) => {
                 data.records = Some(records);
-                data
+                answer(data)
             }
+            Ok(Records::Lent(loan)) => PartitionAnswer {
+                loan: Some(loan),
+                ..answer(data)
+            },
             Err(code) => {
                 outcome.has_error = true;
-                failed(request.partition, code)
+                answer(failed(request.partition, code))
             }
         }
     }
@@ -307,22 +350,27 @@ async fn read_records(
     positions: Positions,
     max_bytes: usize,
     at_least_one: bool,
-) -> Result<Bytes, ErrorCode> {
+) -> Result<Records, ErrorCode> {
     let from = Offset::new(offset);
     if from < positions.log_start || from > partition.log.offsets().log_end {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     if from >= positions.high_watermark || (max_bytes == 0 && !at_least_one) {
-        return Ok(Bytes::new());
+        return Ok(Records::Read(Bytes::new()));
     }
     let upto = positions.high_watermark;
     let log = &partition.log;
     let read = match log.is_recent(from) {
-        true => log.read(from, max_bytes, upto, at_least_one),
+        true => match log.lend(from, max_bytes, upto) {
+            Some(loan) => Ok(Records::Lent(loan)),
+            None => log
+                .read(from, max_bytes, upto, at_least_one)
+                .map(Into::into),
+        },
         false => read_old(&context.node, log, from, max_bytes, upto, at_least_one).await,
     };
     match read {
-        Ok(read) => Ok(read.batches),
+        Ok(records) => Ok(records),
         Err(error) => {
             let code = of_read(&error);
             if code == ErrorCode::KafkaStorageError {
@@ -342,8 +390,12 @@ async fn read_old(
     max_bytes: usize,
     upto: Offset,
     at_least_one: bool,
-) -> Result<LogRead, ReadError> {
+) -> Result<Records, ReadError> {
     let _turn = node.old_reads.turn(&node.env.clock).await;
+    if let Some(loan) = log.lend(from, max_bytes, upto) {
+        node.old_reads.spend(node.env.clock.now(), loan.len());
+        return Ok(Records::Lent(loan));
+    }
     let here = log.read_resident(from, max_bytes, upto, at_least_one);
     let read = match here.transpose() {
         Some(read) => read,
@@ -354,7 +406,7 @@ async fn read_old(
     }?;
     let bytes = read.batches.len();
     node.old_reads.spend(node.env.clock.now(), bytes);
-    Ok(read)
+    Ok(read.into())
 }
 
 /// Whether the log below the fetch offset is another one than the client read (KIP-595). An offset

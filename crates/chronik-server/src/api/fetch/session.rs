@@ -20,6 +20,7 @@ use chronik_protocol::generated::fetch_request::{FetchPartition, FetchRequest};
 use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_types::{ErrorCode, Instant, Uuid};
 
+use super::read::PartitionAnswer;
 use crate::net::budget::{Budget, Reservation};
 
 /// A session idle for this long may make room for another.
@@ -164,24 +165,22 @@ impl FetchSessions {
     }
 
     /// Notes what is answered and drops what has not changed from an incremental answer.
-    pub(crate) fn finish(
+    pub(super) fn finish(
         &self,
         session: i32,
         incremental: bool,
-        answers: &mut Vec<(FetchKey, PartitionData)>,
+        answers: &mut Vec<PartitionAnswer>,
     ) {
         let mut table = self.lock();
         let Some(session) = table.get_mut(&session) else {
             return;
         };
-        answers.retain(|(key, data)| {
+        answers.retain(|answer| {
+            let PartitionAnswer { key, data, .. } = answer;
             let Some(cached) = session.partitions.get_mut(key) else {
                 return true;
             };
-            let has_records = data
-                .records
-                .as_ref()
-                .is_some_and(|records| !records.is_empty());
+            let has_records = answer.bytes() > 0;
             if has_records {
                 session.start = Some(key.detached());
             }
@@ -380,7 +379,7 @@ mod tests {
 
         /// Answers everything with this high watermark; the partitions the client is told.
         fn finish(&self, begun: &Begun, high_watermark: i64) -> Vec<i32> {
-            let mut answers: Vec<(FetchKey, PartitionData)> = begun
+            let mut answers: Vec<PartitionAnswer> = begun
                 .wanted
                 .iter()
                 .map(|(key, _)| {
@@ -389,13 +388,17 @@ mod tests {
                         high_watermark,
                         ..PartitionData::default()
                     };
-                    (key.clone(), data)
+                    PartitionAnswer {
+                        key: key.clone(),
+                        data,
+                        loan: None,
+                    }
                 })
                 .collect();
             let session = begun.session.expect("a session");
             self.sessions
                 .finish(session, begun.incremental, &mut answers);
-            answers.iter().map(|(key, _)| key.partition).collect()
+            answers.iter().map(|answer| answer.key.partition).collect()
         }
     }
 
@@ -512,13 +515,14 @@ mod tests {
         let table = Table::new(1);
         let full = table.begin(0, request(0, 0, &[0, 1, 2])).unwrap();
         let id = full.session.unwrap();
-        let mut answers = vec![(
-            full.wanted[1].0.clone(),
-            PartitionData {
+        let mut answers = vec![PartitionAnswer {
+            key: full.wanted[1].0.clone(),
+            loan: None,
+            data: PartitionData {
                 records: Some(bytes::Bytes::from_static(b"x")),
                 ..PartitionData::default()
             },
-        )];
+        }];
         table.sessions.finish(id, false, &mut answers);
         let next = table.begin(1, request(id, 1, &[])).unwrap();
         let order: Vec<i32> = next.wanted.iter().map(|(key, _)| key.partition).collect();

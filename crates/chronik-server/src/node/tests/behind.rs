@@ -71,10 +71,10 @@ async fn ask<R: Request>(node: Arc<Shared>, version: i16, request: R) -> Vec<i16
     } else {
         api::serve(&node, &connection, frame).await.unwrap()
     };
-    let Answer::Reply { rope, .. } = answer else {
+    let Answer::Reply { reply, .. } = answer else {
         panic!("it has no answer")
     };
-    let frame = rope.into_bytes().slice(4..);
+    let frame = reply.rope.into_bytes().slice(4..);
     let (_, answer) = decode_response::<R::Response>(version, &frame, Limits::default()).unwrap();
     let mut codes = Vec::new();
     Response::visit_errors(&answer, &mut |code| codes.push(code));

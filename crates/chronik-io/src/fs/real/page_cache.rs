@@ -1,0 +1,73 @@
+//! What sending from Linux's page cache needs to know of it and to do with it.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+
+/// Devices have blocks of this size or a part of it.
+const BLOCK_BYTES: usize = 4096;
+
+/// By `mincore`: `cachestat` needs Linux 6.5 and also counts pages that are still on their way from
+/// the disk. The kernel tells the truth to those who own the file or may write it.
+#[allow(unsafe_code)]
+pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
+    // SAFETY: the call takes no memory of ours.
+    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) });
+    let Ok(page @ 1..) = page else { return false };
+    let before = offset % page as u64;
+    let (Ok(start), Ok(before)) = ((offset - before).try_into(), usize::try_from(before)) else {
+        return false;
+    };
+    let len = len.saturating_add(before);
+    let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
+    // SAFETY: a new mapping where the kernel likes, which can be neither read nor written.
+    let mapped = unsafe { libc::mmap(anywhere, len, libc::PROT_NONE, libc::MAP_SHARED, fd, start) };
+    if mapped == libc::MAP_FAILED {
+        return false;
+    }
+    let mut pages = vec![0_u8; len.div_ceil(page)];
+    // SAFETY: `pages` has a byte for every page of the mapping.
+    let told = unsafe { libc::mincore(mapped, len, pages.as_mut_ptr()) } == 0;
+    // SAFETY: exactly what was mapped above, of which nobody else knows.
+    unsafe { libc::munmap(mapped, len) };
+    told && pages.iter().all(|page| page & 1 == 1)
+}
+
+/// Makes the cache let go of the folio with `offset`, though a socket refers to it. Only a write
+/// past the cache does that (`POSIX_FADV_DONTNEED` leaves such folios), so its block is written as
+/// it is; the file may grow by zeros to the end of that block. Does nothing on a filesystem without
+/// such writes, or without `/proc`.
+pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
+    #[repr(align(4096))]
+    struct Block([u8; BLOCK_BYTES]);
+
+    // A description of its own: the flag would count for all who read through `fd`.
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).custom_flags(libc::O_DIRECT);
+    let Ok(file) = options.open(format!("/proc/self/fd/{}", fd.as_raw_fd())) else {
+        return Ok(());
+    };
+    let (mut block, start) = (
+        Box::new(Block([0; BLOCK_BYTES])),
+        offset - offset % BLOCK_BYTES as u64,
+    );
+    let rewritten = file.read_at(&mut block.0, start).and_then(|read| {
+        if start + (read as u64) < offset {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        file.write_all_at(&block.0, start)
+    });
+    match rewritten {
+        // Nothing was written, and a cut must be possible on a full disk.
+        Err(e)
+            if matches!(
+                e.raw_os_error(),
+                Some(libc::EINVAL | libc::ENOSPC | libc::EDQUOT)
+            ) =>
+        {
+            Ok(())
+        }
+        done => done,
+    }
+}

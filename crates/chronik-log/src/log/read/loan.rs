@@ -1,0 +1,230 @@
+//! Lending a range of a segment instead of reading it, so that it can go from the page cache to a
+//! socket without a copy (decision 0009).
+//!
+//! A loan has the batches that a read would return: their headers are looked at one by one. Whatever
+//! is unusual is left to the read, which has the errors. Two things take bytes from a file: the
+//! remover, which waits for [`Loans`], and a truncation. One that reaches what was lent makes the
+//! segment's loans void, because records that are not committed may take their place (I2).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use chronik_io::fs::{File, read_up_to};
+use chronik_types::Offset;
+use tokio::sync::watch;
+
+use super::{Mark, Place, Start};
+use crate::batch::{HEADER_BYTES, Header};
+use crate::log::PartitionLog;
+
+/// Less is copied: the system calls of a loan cost as much as that.
+const LOAN_BYTES_MIN: usize = 64 << 10;
+/// Behind a batch of fewer bytes more than one header is read at once.
+const SMALL_BATCH_BYTES: usize = 4 << 10;
+/// How much is read then: it stays in the processor's cache.
+const WINDOW_BYTES: usize = 32 << 10;
+
+/// Whole batches that lie in a file, or what is left of them to be sent.
+#[derive(Clone, Debug)]
+pub struct Loan {
+    file: Arc<dyn File>,
+    position: u64,
+    len: usize,
+    is_void: Arc<AtomicBool>,
+    _ticket: Arc<Ticket>,
+}
+
+impl Loan {
+    /// The file and the position of the first byte in it, while it [is good](Self::is_good).
+    #[must_use]
+    pub fn place(&self) -> (&dyn File, u64) {
+        (&*self.file, self.position)
+    }
+
+    /// Bytes that are left.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether none are.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The first `bytes`, at most [`Self::len`], are done with.
+    pub fn advance(&mut self, bytes: usize) {
+        self.position += bytes as u64;
+        self.len -= bytes;
+    }
+
+    /// False once lent bytes of its segment were truncated: other records may lie there.
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        !self.is_void.load(Ordering::SeqCst)
+    }
+
+    /// A copy of the first bytes, at most `bytes_max`; an error if they are there no more. May wait
+    /// for the disk.
+    pub fn read(&self, bytes_max: usize) -> io::Result<Bytes> {
+        let len = self.len.min(bytes_max);
+        let bytes = read_up_to(&*self.file, self.position, len)?;
+        if !self.is_good() {
+            return Err(io::Error::other("the log was truncated meanwhile"));
+        }
+        match bytes.len() == len {
+            true => Ok(bytes),
+            false => Err(io::Error::other("the segment was removed meanwhile")),
+        }
+    }
+}
+
+/// The loans of all logs that are out.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Loans(watch::Sender<Out>);
+
+#[derive(Debug, Default)]
+struct Out {
+    all: usize,
+    /// By [`File::identity`], because names change and are used again; no entry is 0.
+    of_file: BTreeMap<u64, usize>,
+}
+
+/// Counts a loan until it is dropped.
+#[derive(Debug)]
+struct Ticket {
+    loans: Loans,
+    file: u64,
+}
+
+impl Loans {
+    /// `None` if `max` are out.
+    fn ticket(&self, file: u64, max: usize) -> Option<Ticket> {
+        let is_given = self.0.send_if_modified(|out| {
+            let has_room = out.all < max;
+            if has_room {
+                out.all += 1;
+                *out.of_file.entry(file).or_default() += 1;
+            }
+            has_room
+        });
+        let loans = self.clone();
+        is_given.then(|| Ticket { loans, file })
+    }
+
+    /// What is ready when no loan of a file is out any more; `None` if none is.
+    pub(crate) fn of(&self, file: &dyn File) -> Option<impl Future<Output = ()> + use<>> {
+        let (file, mut out) = (file.identity()?, self.0.subscribe());
+        let is_lent = out.borrow().of_file.contains_key(&file);
+        is_lent.then_some(async move {
+            // Tickets are senders: without any there is no loan either.
+            let _ = out.wait_for(|out| !out.of_file.contains_key(&file)).await;
+        })
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.loans.0.send_modify(|out| {
+            out.all -= 1;
+            if let Some(count @ 2..) = out.of_file.remove(&self.file) {
+                out.of_file.insert(self.file, count - 1);
+            }
+        });
+    }
+}
+
+impl PartitionLog {
+    /// Lends whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
+    /// batches that end below `upto` (exclusive). `None` means that they are to be [read](Self::read):
+    /// they are below 64 KiB, not in memory, too many loans are out, or anything is wrong.
+    /// Does not wait for their pages.
+    #[must_use]
+    pub fn lend(&self, from: Offset, bytes_max: usize, upto: Offset) -> Option<Loan> {
+        let place = self.find(from, upto).ok()??;
+        let (position, len, next) = place.measure(from, bytes_max, upto)?;
+        // Each may be the last to hold a descriptor. Counted before the look below, so that the
+        // remover cannot come between.
+        let max = self.shared.options.open_files_max / 8;
+        let ticket = self.shared.loans.ticket(place.file.identity()?, max)?;
+        let mut state = self.lock();
+        if state.generations() != place.generations {
+            return None;
+        }
+        let at = state.segment_of(place.base)?;
+        let end = position + len as u64;
+        let is_void = state.segments.get_mut(at)?.lend(end);
+        let mark = Mark {
+            next,
+            base: place.base,
+            position: end,
+            generations: place.generations,
+        };
+        state.mark(from, mark);
+        Some(Loan {
+            file: place.file,
+            position,
+            len,
+            is_void,
+            _ticket: Arc::new(ticket),
+        })
+    }
+}
+
+impl Place {
+    /// Position and length of what can be lent, and the offset behind it.
+    fn measure(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        upto: Offset,
+    ) -> Option<(u64, usize, Offset)> {
+        let (Start::At(mut position) | Start::Behind(mut position)) = self.start else {
+            return None;
+        };
+        let left = usize::try_from(self.size.checked_sub(position)?).ok()?;
+        let most = left.min(bytes_max);
+        if most < LOAN_BYTES_MIN || !self.file.is_resident(position, most) {
+            return None;
+        }
+        let (mut len, mut next) = (0, from);
+        for header in self.resident_headers(position) {
+            if len == 0 && header.next_offset() <= from {
+                position += header.size as u64;
+                continue;
+            }
+            if len + header.size > bytes_max || header.next_offset() > upto.min(self.end) {
+                break;
+            }
+            len += header.size;
+            next = header.next_offset();
+        }
+        (len >= LOAN_BYTES_MIN).then_some((position, len, next))
+    }
+
+    /// The headers of whole batches from `position` on, up to one that is damaged or not in memory.
+    fn resident_headers(&self, mut position: u64) -> impl Iterator<Item = Header> {
+        let (mut window, mut at, mut want) = (Vec::new(), 0, HEADER_BYTES);
+        std::iter::from_fn(move || {
+            let left = usize::try_from(self.size - position).ok()?;
+            if at + HEADER_BYTES > window.len() {
+                window.resize(want.min(left), 0);
+                let read = self.file.read_resident(&mut window, position).ok()??;
+                window.truncate(read);
+                at = 0;
+            }
+            let header = Header::parse(&window[at..]).filter(|header| header.size <= left)?;
+            position += header.size as u64;
+            at += header.size;
+            want = match header.size < SMALL_BATCH_BYTES {
+                true => WINDOW_BYTES,
+                false => HEADER_BYTES,
+            };
+            Some(header)
+        })
+    }
+}

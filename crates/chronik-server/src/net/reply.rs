@@ -1,0 +1,94 @@
+//! What is left to send of a reply: bytes in memory, and between them records that lie in files.
+//!
+//! Records go from the page cache to the socket without a copy. Where that cannot be done, as when
+//! a client is so slow that their pages are gone, they are read on a thread of the pool.
+//! Absent: how long a client may take (`reply_writer`).
+
+use std::collections::VecDeque;
+use std::io;
+
+use chronik_io::net::{OwnedWriteHalf, send_file};
+use chronik_io::task;
+use chronik_log::Loan;
+use chronik_protocol::Rope;
+use tokio::io::AsyncWriteExt;
+
+/// So much of a file is offered to the socket at once; each page of it is looked up before.
+const SEND_BYTES_MAX: usize = 1 << 20;
+/// So much is read at once of what cannot be sent from the page cache.
+const READ_BYTES_MAX: usize = 256 << 10;
+
+/// A frame, consumed while it is sent.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    /// What goes first.
+    pub(crate) rope: Rope,
+    /// Then each loan, none of them empty, and what stands behind it.
+    pub(crate) loans: VecDeque<(Loan, Rope)>,
+}
+
+/// What came of [`Reply::send`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Sent {
+    Some,
+    /// Nothing, until [`Reply::read`] was called.
+    MustRead,
+}
+
+impl From<Rope> for Reply {
+    fn from(rope: Rope) -> Self {
+        let loans = VecDeque::new();
+        Self { rope, loans }
+    }
+}
+
+impl Reply {
+    pub(super) fn len(&self) -> usize {
+        let loans = self.loans.iter();
+        let behind = loans.map(|(loan, rope)| loan.len() + rope.len());
+        self.rope.len() + behind.sum::<usize>()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rope.is_empty() && self.loans.is_empty()
+    }
+
+    /// Sends as much as the socket takes at once, as soon as it takes any. Cancel-safe.
+    pub(super) async fn send(&mut self, socket: &mut OwnedWriteHalf) -> io::Result<Sent> {
+        let Some((loan, _)) = self.loans.front().filter(|_| self.rope.is_empty()) else {
+            return match socket.write_buf(&mut self.rope).await? {
+                0 => Err(io::ErrorKind::WriteZero.into()),
+                _ => Ok(Sent::Some),
+            };
+        };
+        let ((file, position), len) = (loan.place(), loan.len().min(SEND_BYTES_MAX));
+        let Some(sent) = send_file(socket, file, position, len, || loan.is_good()).await? else {
+            return Ok(Sent::MustRead);
+        };
+        self.advance_loan(sent);
+        Ok(Sent::Some)
+    }
+
+    /// Brings the next records into memory. After an error the frame cannot be completed.
+    pub(super) async fn read(&mut self) -> io::Result<()> {
+        if let Some(loan) = self.loans.front().map(|(loan, _)| loan.clone()) {
+            let bytes = task::blocking(move || loan.read(READ_BYTES_MAX)).await?;
+            let len = bytes.len();
+            self.rope.push(bytes);
+            self.advance_loan(len);
+        }
+        Ok(())
+    }
+
+    fn advance_loan(&mut self, bytes: usize) {
+        let Some((mut loan, behind)) = self.loans.pop_front() else {
+            return;
+        };
+        loan.advance(bytes);
+        if loan.is_empty() {
+            behind.into_iter().for_each(|chunk| self.rope.push(chunk));
+        } else {
+            self.loans.push_front((loan, behind));
+        }
+    }
+}

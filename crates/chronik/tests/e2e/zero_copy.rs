@@ -1,0 +1,112 @@
+//! Large replies are sent from the page cache, whatever happens to it or to their files meanwhile.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+
+use chronik_client::Connection;
+use chronik_protocol::generated as m;
+use chronik_protocol::{Codec, Limits, decode_response, encode_request};
+
+use crate::node::{Node, data_dir};
+use crate::wire::{batch, connect, create_topic, fetch_request, produce};
+
+/// Name, batches, and bytes of a value. Together far more than sockets hold, and the first more
+/// than is removed at once.
+const TOPICS: [(&str, u8, usize); 4] = [
+    ("long", 27, 700_001),
+    ("empty", 0, 0),
+    ("short", 2, 100),
+    ("last", 10, 30_001),
+];
+const VERSION: i16 = 12;
+
+fn segment(dir: &Path, topic: &str) -> PathBuf {
+    dir.join(format!("{topic}-0/00000000000000000000.log"))
+}
+
+/// A node with [`TOPICS`], and what their files hold.
+async fn filled(dir: &Path) -> (Node, [Vec<u8>; 4]) {
+    let node = Node::start(dir);
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    for (topic, batches, bytes) in TOPICS {
+        create_topic(&connection, topic, &[]).await;
+        for n in 0..batches {
+            let value: Vec<u8> = (n..251).cycle().take(bytes).collect();
+            let written = produce(&connection, topic, batch(Codec::None, &value)).await;
+            assert_eq!(written, Some((0, i64::from(n))));
+        }
+    }
+    let stored = TOPICS.map(|(topic, ..)| std::fs::read(segment(dir, topic)).unwrap_or_default());
+    (node, stored)
+}
+
+/// Asks for everything, and takes no more than the size of the reply.
+fn begin_fetch(node: &Node) -> (TcpStream, usize) {
+    let of = |topic| fetch_request(topic, 0, i32::MAX);
+    let request = m::FetchRequest {
+        topics: TOPICS.map(|(topic, ..)| of(topic).topics).concat(),
+        ..of("")
+    };
+    let frame = encode_request(7, None, VERSION, &request).unwrap();
+    let mut socket = connect(&node.kafka);
+    socket.write_all(&frame.into_bytes()).unwrap();
+    let mut size = [0; 4];
+    socket.read_exact(&mut size).unwrap();
+    (socket, u32::from_be_bytes(size) as usize)
+}
+
+/// The records of each topic.
+fn end_fetch((mut socket, size): (TcpStream, usize)) -> Vec<Vec<u8>> {
+    let mut frame = vec![0; size];
+    socket.read_exact(&mut frame).unwrap();
+    let decoded = decode_response::<m::FetchResponse>(VERSION, &frame.into(), Limits::default());
+    let topics = decoded.unwrap().1.responses.into_iter();
+    let partitions = topics.flat_map(|topic| topic.partitions);
+    partitions.map(|p| p.records.unwrap().to_vec()).collect()
+}
+
+#[tokio::test]
+async fn a_reply_is_whole_whether_its_pages_stay_go_meanwhile_or_are_gone() {
+    let dir = data_dir();
+    let (node, stored) = filled(dir.path()).await;
+    let evict = || {
+        let file = std::fs::File::open(segment(dir.path(), "long")).unwrap();
+        file.sync_data().unwrap();
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    };
+    assert!(end_fetch(begin_fetch(&node)) == stored);
+    let begun = begin_fetch(&node);
+    evict();
+    assert!(end_fetch(begun) == stored);
+    evict();
+    assert!(end_fetch(begin_fetch(&node)) == stored);
+}
+
+#[tokio::test]
+async fn a_reply_outlives_its_topic_and_the_node_a_client_that_goes() {
+    let dir = data_dir();
+    let (node, stored) = filled(dir.path()).await;
+    drop(begin_fetch(&node));
+    let begun = begin_fetch(&node);
+    let (code, said) = node.command(&["topic", "delete", "long"]);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(end_fetch(begun) == stored);
+}
+
+#[tokio::test]
+async fn records_that_wait_for_a_client_take_no_memory_of_the_node() {
+    let dir = data_dir();
+    let (node, stored) = filled(dir.path()).await;
+    // Written once more, the pages are dirty: no machine takes them out of its cache just now.
+    let path = segment(dir.path(), "long");
+    let file = std::fs::File::options().write(true).open(path);
+    file.unwrap().write_all(&stored[0]).unwrap();
+    let before = node.vm_hwm_kib();
+    let waiting = [(); 3].map(|()| begin_fetch(&node));
+    let grown = node.vm_hwm_kib().saturating_sub(before) << 10;
+    assert!(grown < stored[0].len(), "{grown} bytes");
+    for begun in waiting {
+        assert!(end_fetch(begun) == stored);
+    }
+}
