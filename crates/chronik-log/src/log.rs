@@ -162,8 +162,10 @@ struct State {
     dir_made: bool,
     /// Whether names in the directory changed since its last sync.
     names_dirty: bool,
-    /// Log end when a producer snapshot was last written.
+    /// Log end at the newest producer snapshot that is synced or will be.
     snapshot_at: Option<Offset>,
+    /// At one that is known to be synced, while those before it are still there.
+    synced_snapshot: Option<Offset>,
     /// The one of the last roll, for the next checkpoint to sync.
     rolled_snapshot: Option<Written>,
     /// Bytes appended since indexes and producer snapshot were last written for a checkpoint.
@@ -224,6 +226,7 @@ impl PartitionLog {
                 dir_made: false,
                 names_dirty: false,
                 snapshot_at: None,
+                synced_snapshot: None,
                 rolled_snapshot: None,
                 since_index_sync: 0,
                 recent: VecDeque::new(),

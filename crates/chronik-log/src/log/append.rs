@@ -399,6 +399,7 @@ impl PartitionLog {
         if let Some(active) = state.segments.back_mut() {
             active.finish(shared)?;
             state.rolled_snapshot = Some(self.write_snapshot(state)?);
+            state.snapshot_at = Some(state.log_end);
             if state.class == Durability::QuorumMemory {
                 shared.want_roll_sync();
             }

@@ -341,6 +341,7 @@ impl PartitionLog {
         state.epochs_dirty = true;
         state.producers = crate::producers::Producers::default();
         state.snapshot_at = None;
+        state.synced_snapshot = None;
         state.recent.clear();
         state.open_again();
         Ok(())

@@ -32,6 +32,8 @@ pub(crate) struct CheckpointWork {
     dir: Option<PathBuf>,
     /// A synced temporary file and the name it gets then.
     rename: Option<(PathBuf, PathBuf)>,
+    /// The offset of the newest producer snapshot among the files.
+    snapshot: Option<Offset>,
     point: RecoveryPoint,
     covered: u64,
     log_start: Offset,
@@ -125,7 +127,9 @@ impl PartitionLog {
         let with_indexes = with_active
             && (everything || state.since_index_sync >= shared.options.index_sync_bytes);
         let (mut files, mut rename) = (Vec::new(), None);
-        if with_indexes && state.snapshot_at != Some(state.log_end) && !state.segments.is_empty() {
+        let take_snapshot =
+            with_indexes && state.snapshot_at != Some(state.log_end) && !state.segments.is_empty();
+        if take_snapshot {
             files.push(self.write_snapshot(state)?);
         }
         files.extend(state.rolled_snapshot.clone());
@@ -184,7 +188,10 @@ impl PartitionLog {
         if with_indexes {
             state.since_index_sync = 0;
         }
-        state.rolled_snapshot = None;
+        if take_snapshot {
+            state.snapshot_at = Some(state.log_end);
+        }
+        let has_snapshot = state.rolled_snapshot.take().is_some() || take_snapshot;
         state.epochs_dirty &= !take_epochs;
         state.names_dirty &= !take_names;
         let point = match (with_active, state.segments.back()) {
@@ -205,6 +212,7 @@ impl PartitionLog {
             files,
             dir: take_names.then(|| self.dir.clone()),
             rename,
+            snapshot: state.snapshot_at.filter(|_| has_snapshot),
             point,
             covered: state.pending.map_or(state.assigned, |pending| pending - 1),
             log_start: state.log_start,
@@ -236,6 +244,7 @@ impl PartitionLog {
         }
         state.recovery_point = work.point;
         state.covered = work.covered;
+        state.synced_snapshot = work.snapshot.or(state.synced_snapshot);
         state.journaled_start = state.journaled_start.max(work.log_start);
         true
     }
@@ -294,10 +303,9 @@ impl PartitionLog {
             .expire(oldest.saturating_sub(expiration.unwrap_or(i64::MAX)));
         let bytes = producers::encode(&state.producers);
         let written = self.write_whole(&producers::file_name(end), bytes)?;
-        // The snapshot before the newest stays: should this one be torn by a crash, it is used.
-        let before = state.snapshot_at.replace(end);
-        if let Some(before) = before.filter(|before| *before < end) {
-            self.remove_snapshots(Offset::ZERO, before)?;
+        // The newest that is synced stays: should a crash tear those after it, it is used.
+        if let Some(synced) = state.synced_snapshot.take() {
+            self.remove_snapshots(Offset::ZERO, synced)?;
         }
         state.names_dirty = true;
         Ok(written)

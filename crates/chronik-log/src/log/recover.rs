@@ -679,6 +679,7 @@ impl PartitionLog {
         let now = shared.env.clock.wall().as_millis();
         let (mut known, mut from) = (Producers::default(), state.log_start);
         state.snapshot_at = None;
+        state.synced_snapshot = None;
         for taken_at in self.snapshots()?.into_iter().rev() {
             if taken_at > state.log_end {
                 continue;
@@ -688,6 +689,9 @@ impl PartitionLog {
                     read.all_seen(now);
                     (known, from) = (read, taken_at.max(state.log_start));
                     state.snapshot_at = Some(taken_at);
+                    // The checkpoint that went past the newest one has synced it.
+                    state.synced_snapshot =
+                        Some(taken_at).filter(|at| *at <= state.recovery_point.offset);
                     break;
                 }
                 None => {

@@ -1,6 +1,7 @@
 //! Full disks, failing syncs, and what recovery costs.
 
 use chronik_io::ExitCode;
+use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
 use chronik_log::{AppendError, LogConfig, LogManagerOptions};
 use chronik_types::{Durability, Incarnation, LeaderEpoch, Offset};
@@ -277,5 +278,40 @@ async fn a_stop_that_leaves_records_to_the_kernel_does_not_count_as_one_of_a_lif
         let (manager, report) = world.open().await;
         assert_eq!(report.closed_in, life.filter(|_| !is_full));
         manager.close().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_of_deleted_batches_outlive_a_power_cut_after_checkpoints_that_were_put_off() {
+    for is_healed in [true, false] {
+        let world = SimWorld::new();
+        let options = LogManagerOptions {
+            index_sync_bytes: 1,
+            ..options()
+        };
+        let (manager, _) = world.open_with(options).await;
+        let key = key("t", 0);
+        let log = manager.create(key.clone(), Durability::QuorumFsync, LogConfig::default());
+        let log = log.unwrap();
+        append(&log, batch(1, b"value", 5, Some((7, 0, 0)))).unwrap();
+        manager.checkpoint().await.unwrap();
+        log.set_log_start(Offset::new(1)).await.unwrap();
+        log.start_epoch(LeaderEpoch::new(3));
+        world.disk.inject("*checkpoint.tmp", Fault::ShortWrite);
+        for _ in 0..3 {
+            write(&log, 1, b"value");
+            manager.checkpoint().await.unwrap();
+        }
+        world.disk.heal_all();
+        if is_healed {
+            manager.checkpoint().await.unwrap();
+        }
+        // Names may reach the disk at any time.
+        world.disk.sync_dir("/data/t-0".as_ref()).await.unwrap();
+        drop((manager, log));
+        world.disk.crash_losing_unsynced();
+        let (manager, _) = world.open().await;
+        let log = manager.get(key.topic_id, key.partition).unwrap();
+        assert_eq!(log.producers().len(), 1, "healed: {is_healed}");
     }
 }
