@@ -1,4 +1,4 @@
-//! What the service manager and the kernel are told: readiness, watchdog, open files.
+//! What the service manager, the kernel and the allocator are told: readiness, watchdog, limits.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -60,4 +60,11 @@ pub(crate) fn raise_open_files() {
             tracing::warn!(event = "open_files_limited", %error, "cannot raise the limit of open files");
         }
     }
+}
+
+/// Has glibc keep up to 8 MiB of free memory in a heap. At first it hands back all above 128 KiB, and the
+/// requests of the next journal window fault it in again. Its limits follow the largest block that
+/// was freed (mallopt(3)); setting them would keep them from following larger ones.
+pub(crate) fn keep_free_memory() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }

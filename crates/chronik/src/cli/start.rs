@@ -39,6 +39,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         tracing::warn!(event = "settings", "{remark}");
     }
     os::raise_open_files();
+    os::keep_free_memory();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         // How many polls a busy worker makes before it looks for new input and for what other
