@@ -3,7 +3,7 @@
 //! The figure is the broker's processor time per GB: on a shared machine it repeats within a few
 //! percent where throughput does not. Rules, each kept by the part that is named:
 //! - broker on core 0, client on core 1, one broker running at a time (`broker`);
-//! - both warm, the page cache full before each run (`workload`, `machine`);
+//! - both warm, the page cache full before each run where the machine lets it (`workload`, `machine`);
 //! - pairs in the order A B B A, the first pair discarded (here);
 //! - what was produced is read back and counted before its figure counts (`workload`);
 //! - a target is met when eight pairs of nine meet it (`stats`, `report`);
@@ -68,6 +68,8 @@ pub(crate) struct Plan {
     latency_seconds: f64,
     tail_seconds: f64,
     fill: bool,
+    /// False on a machine that was found to empty its page cache by itself.
+    cache_stays: bool,
     only: Vec<String>,
 }
 
@@ -105,6 +107,7 @@ impl Plan {
             latency_seconds,
             tail_seconds: args.seconds.unwrap_or(base.4),
             fill: !args.no_fill,
+            cache_stays: true,
             only: args.only.clone(),
         })
     }
@@ -137,6 +140,10 @@ impl Plan {
                 "fewer than 100,000 latencies in a run".to_owned(),
             ),
             short(!self.fill, "free memory, not a full page cache".to_owned()),
+            short(
+                !self.cache_stays,
+                "the machine empties its page cache".to_owned(),
+            ),
         ]
         .into_iter()
         .flatten()
@@ -149,7 +156,7 @@ impl Plan {
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), String> {
-    let plan = Plan::of(args)?;
+    let mut plan = Plan::of(args)?;
     if !installed("taskset") {
         return Err("taskset is not installed (Debian: util-linux)".to_owned());
     }
@@ -175,6 +182,9 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
     let node_log = folder.join("chronik.log");
     let _ = std::fs::remove_file(&node_log);
     let facts = report::Facts::gather(&binary, &client, &scratch.0)?;
+    if plan.fill {
+        plan.cache_stays = machine::PageCache::new(&scratch.0).stays_full()?;
+    }
     let runs = Runs::new(&folder.join(format!("{}.jsonl", facts.stamp())))?;
     let chronik = Broker::chronik(&binary, &scratch.0, &node_log)?;
     let mut session = Session::new(&plan, &client, &scratch.0, runs);
@@ -268,6 +278,7 @@ mod tests {
             latency_seconds: 25.0,
             tail_seconds: 20.0,
             fill: true,
+            cache_stays: true,
             only: Vec::new(),
         };
         assert_eq!(plan.shortfalls("latency"), Vec::<String>::new());

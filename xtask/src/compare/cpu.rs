@@ -18,6 +18,7 @@ pub(super) struct Sample {
     threads: BTreeMap<u32, u64>,
     stat: Stat,
     machine_ticks: u64,
+    disk_bytes: u64,
 }
 
 /// User and kernel time of a process, ended threads included, in ticks.
@@ -38,6 +39,8 @@ pub(crate) struct Used {
     pub(super) machine: f64,
     /// Whether `cpu` is from `stat`, because a thread had ended.
     pub(super) coarse: bool,
+    /// Bytes that it read and that were not in the page cache.
+    pub(super) disk_bytes: u64,
 }
 
 impl Sample {
@@ -45,7 +48,12 @@ impl Sample {
         let threads = threads(pid).map_err(|e| format!("/proc/{pid}/task: {e}"))?;
         let stat = read(&format!("/proc/{pid}/stat"))?;
         let machine = read("/proc/stat")?;
+        let io = read(&format!("/proc/{pid}/io"))?;
+        let disk_bytes = io
+            .lines()
+            .find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
         Ok(Self {
+            disk_bytes: disk_bytes.ok_or("the kernel counts what a process reads")?,
             at: Instant::now(),
             threads,
             stat: Stat::parse(&stat).ok_or("a process has user and kernel time")?,
@@ -75,6 +83,7 @@ impl Sample {
             wall: self.at.duration_since(before.at).as_secs_f64(),
             machine: ticks(self.machine_ticks, before.machine_ticks),
             coarse,
+            disk_bytes: self.disk_bytes.saturating_sub(before.disk_bytes),
         }
     }
 }
@@ -154,6 +163,7 @@ mod tests {
 
     fn sample(threads: &[(u32, u64)], user: u64) -> Sample {
         Sample {
+            disk_bytes: 0,
             at: Instant::now(),
             threads: threads.iter().copied().collect(),
             stat: Stat { user, kernel: 0 },

@@ -3,12 +3,16 @@
 //! The first touch of a free page costs more on a virtual machine than the rest of a produce, so
 //! a run on free memory measures the hypervisor. Before each run the cache is filled by reading a
 //! sparse file: its pages are clean, so the runs may take them at no cost.
+//!
+//! Some virtual machines empty their cache by themselves and hand the memory back to their host, and
+//! their disk stands still meanwhile (`docs/results/end-to-end.md`). Filling it there before a run
+//! of latency would measure that.
 
 use crate::process::command;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Free memory that is left; the kernel keeps some of it for itself.
 const FREE_MAX: u64 = 768 << 20;
@@ -17,6 +21,12 @@ const CHUNK: usize = 1 << 20;
 const LOOK: u64 = 64 << 20;
 /// The sparse file's length: more than any memory, and no blocks on the disk.
 const FILLER: u64 = 1 << 42;
+/// How long a cache has to stay full to count as one that does.
+const STAYS: Duration = Duration::from_secs(30);
+/// A disk is calm when for so long no sync has taken [`PAUSE`]. Linux hands memory back every 2 s.
+const CALM: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(20);
+const CALM_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Takes up free memory with the pages of a sparse file, read on from where it stopped: pages that
 /// were read once may be cached still, and reading them again would take up nothing.
@@ -37,6 +47,21 @@ impl PageCache {
     pub(super) fn fill(&mut self) -> Result<(), String> {
         self.read_on()
             .map_err(|e| format!("{}: {e}", self.path.display()))
+    }
+
+    /// Whether the machine leaves a filled cache alone. The file is gone afterwards.
+    pub(super) fn stays_full(mut self) -> Result<bool, String> {
+        let mut find_out = || {
+            self.read_on()?;
+            let began = Instant::now();
+            let mut stays = true;
+            while stays && began.elapsed() < STAYS {
+                std::thread::sleep(Duration::from_secs(1));
+                stays = memory("MemFree")? < 2 * FREE_MAX;
+            }
+            std::fs::remove_file(&self.path).map(|()| stays)
+        };
+        find_out().map_err(|e| format!("{}: {e}", self.path.display()))
     }
 
     fn read_on(&mut self) -> std::io::Result<()> {
@@ -99,6 +124,31 @@ pub(super) fn sync_times(dir: &Path) -> Result<(f64, f64), String> {
     let mut times = probe().map_err(|e| format!("{}: {e}", path.display()))?;
     times.sort_by(f64::total_cmp);
     Ok((times[ROUNDS / 2], times[ROUNDS * 99 / 100]))
+}
+
+/// Waits until the disk is done with what earlier runs have left it, or says that it is not.
+pub(super) fn until_calm(dir: &Path) -> Result<(), String> {
+    let path = dir.join("calm-probe");
+    let probe = || {
+        let mut file = File::create(&path)?;
+        let (began, mut calm_since) = (Instant::now(), Instant::now());
+        while calm_since.elapsed() < CALM {
+            if began.elapsed() > CALM_WAIT_MAX {
+                println!("note: the disk still pauses with nothing to do");
+                break;
+            }
+            std::thread::sleep(PAUSE / 4);
+            let asked = Instant::now();
+            file.rewind()?;
+            file.write_all(&[0; 4096])?;
+            file.sync_data()?;
+            if asked.elapsed() > PAUSE {
+                calm_since = Instant::now();
+            }
+        }
+        std::fs::remove_file(&path)
+    };
+    probe().map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// Processor, memory, kernel and filesystem, in one line.

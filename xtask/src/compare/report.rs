@@ -67,6 +67,7 @@ const LOAD: &[Figure] = &[
     ("kernel_per_gb", "kernel", 3),
     ("mb_per_s", "MB/s", 0),
     ("core_busy", "broker's core busy", 2),
+    ("disk_share", "share that was read from the disk", 2),
 ];
 
 const SECTIONS: [Section; 5] = [
@@ -189,7 +190,8 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          Broker on core 0, client on core 1. Both brokers stay up, and the one that is not measured \
          is stopped with SIGSTOP: a restart would throw away what the virtual machine compiled. After \
          each change 50,000 records are written that do not count. Pairs run in the order A B B A. \
-         {} Produced records are read back, each once, before \
+         {} A run of latency begins when the disk has not paused for 5 s. \
+         Produced records are read back, each once, before \
          the figure counts; then their topic is deleted and its files are gone \
          before the next run. GB is 10^9 bytes of payload. CPU is nanoseconds of the broker's threads \
          (`schedstat`); user and kernel time are in steps of 10 ms. Work that the kernel does for the \
@@ -210,7 +212,10 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
         plan.warmup_records,
         plan.records,
         plan.pairs,
-        if plan.fill {
+        if !plan.cache_stays {
+            "This machine empties its page cache by itself. It was filled before every run but those of \
+             latency, and did NOT stay full: kernel times mean little."
+        } else if plan.fill {
             "The page cache is full before every run."
         } else {
             "The page cache was NOT filled: kernel times mean little."
@@ -277,7 +282,8 @@ fn bare(runs: &Runs) -> String {
 }
 
 fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
-    ours.iter().zip(theirs).map(|(a, b)| a / b).collect()
+    let ratios = ours.iter().zip(theirs).map(|(a, b)| a / b);
+    ratios.filter(|ratio| ratio.is_finite()).collect()
 }
 
 /// A line for each target of a section: met or missed, by how many pairs, and the medians.

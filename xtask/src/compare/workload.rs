@@ -7,7 +7,7 @@
 use super::Plan;
 use super::broker::{BROKER_CORE, Broker, on_client_core};
 use super::cpu::{Sample, Used};
-use super::machine::PageCache;
+use super::machine::{PageCache, until_calm};
 use crate::process::{command, create_dir, open_log, wait};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -151,7 +151,10 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn latency(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
-        self.fill()?;
+        if self.plan.cache_stays {
+            self.fill()?;
+        }
+        until_calm(self.dir)?;
         let (topic, seconds) = (format!("latency-{pair}"), self.plan.latency_seconds);
         let args = ["--rate-mb", "5", "--seconds", &seconds.to_string()];
         let journal = broker.journal()?;
@@ -338,6 +341,7 @@ fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, S
         ("user_per_gb", used.user / gb),
         ("kernel_per_gb", used.kernel / gb),
         ("mb_per_s", number(said, "mb_per_s")?),
+        ("disk_share", used.disk_bytes as f64 / 1e9 / gb),
         ("core_busy", used.cpu / number(said, "seconds")?),
     ])
 }
