@@ -28,10 +28,6 @@ pub use sim::SimDisk;
 /// A wait for stable storage. Dropping it does not undo what was asked for.
 pub type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'static>>;
 
-/// The page cache keeps a file in pieces (folios) of at most so many bytes, where pages have 4 KiB. A cut
-/// lets go of whole pieces, and puts zeros into the rest of the one that it goes through.
-pub const FOLIO_BYTES_MAX: u64 = 2 << 20;
-
 /// How [`Disk::open`] opens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
@@ -144,7 +140,8 @@ pub trait File: Debug + Send + Sync + 'static {
         None
     }
     /// [`File::set_len`] to less, for a file of which [`crate::net::send_file`] has sent bytes behind
-    /// `len`: sockets that still refer to them keep them as they are. Waits for the device.
+    /// `len`: sockets that still refer to them keep them as they are. A plain cut puts zeros into the rest
+    /// of the page cache's piece (folio) that it goes through. Waits for the device.
     fn cut_sent(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }

@@ -92,7 +92,7 @@ pub struct LogManagerOptions {
     /// Bytes of log after which a checkpoint also writes indexes and a producer snapshot.
     pub index_sync_bytes: u64,
     /// Steps in which a file is truncated before it is unlinked.
-    /// On a real disk a multiple of [`chronik_io::fs::FOLIO_BYTES_MAX`].
+    /// On a real disk a multiple of the page cache's largest folio, 2 MiB with pages of 4 KiB.
     pub delete_step_bytes: u64,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,

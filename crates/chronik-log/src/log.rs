@@ -140,8 +140,10 @@ struct State {
     /// Operations up to this one need no redo.
     covered: u64,
     recovery_point: RecoveryPoint,
-    /// The segment of the recovery point that the journal is known to have.
-    journaled_segment: Option<Offset>,
+    /// The recovery point that the journal is known to have.
+    journaled_point: RecoveryPoint,
+    /// The one that the last checkpoint to begin is to bring.
+    coming_point: RecoveryPoint,
     /// Journaled operations that are not covered: file sequence and the last number in it.
     uncovered: VecDeque<(u64, u64)>,
     listed_dirty: bool,
@@ -208,12 +210,9 @@ impl PartitionLog {
                 assigned: 0,
                 pending: None,
                 covered: 0,
-                recovery_point: RecoveryPoint {
-                    offset: Offset::ZERO,
-                    segment: None,
-                    position: 0,
-                },
-                journaled_segment: None,
+                recovery_point: RecoveryPoint::NONE,
+                journaled_point: RecoveryPoint::NONE,
+                coming_point: RecoveryPoint::NONE,
                 uncovered: VecDeque::new(),
                 listed_dirty: false,
                 generation: 0,
@@ -439,7 +438,7 @@ impl PartitionLog {
                 self.apply_log_start(&mut state, *start)?;
             }
             Record::State(journaled) => {
-                state.journaled_segment = journaled.recovery_point.segment;
+                state.journaled_point = journaled.recovery_point;
             }
             Record::Delete { .. } => self.apply_delete(&mut state)?,
             Record::Create { .. } => state.created = true,
@@ -518,7 +517,7 @@ impl State {
     /// it is and as a restart would find it.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
-        below(self.recovery_point.segment) && below(self.journaled_segment)
+        below(self.recovery_point.segment) && below(self.journaled_point.segment)
     }
 
     fn check_invariants(&self) {

@@ -34,6 +34,15 @@ pub(crate) struct RecoveryPoint {
     pub(crate) position: u64,
 }
 
+impl RecoveryPoint {
+    /// That of a new log.
+    pub(crate) const NONE: Self = Self {
+        offset: Offset::ZERO,
+        segment: None,
+        position: 0,
+    };
+}
+
 /// Everything recovery must know of a partition besides its own files and later operations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct State {

@@ -207,6 +207,7 @@ impl PartitionLog {
             },
             (false, None) => state.recovery_point,
         };
+        state.coming_point = point;
         Ok(CheckpointWork {
             log: Arc::clone(self),
             files,

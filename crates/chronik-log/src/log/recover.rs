@@ -15,6 +15,7 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use super::append::DirOwner;
+use super::read::loan::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, State};
 use crate::batch::{Batches, HEADER_BYTES, headers};
@@ -122,11 +123,7 @@ impl Found {
             offline: false,
             covered: 0,
             journaled: 0,
-            recovery_point: RecoveryPoint {
-                offset: Offset::ZERO,
-                segment: None,
-                position: 0,
-            },
+            recovery_point: RecoveryPoint::NONE,
             log_start: Offset::ZERO,
         });
         let mut found = Self {
@@ -243,7 +240,7 @@ impl PartitionLog {
         } else {
             log.point_at_end(&state)
         };
-        state.journaled_segment = state.recovery_point.segment;
+        state.journaled_point = state.recovery_point;
         if !found.empty {
             log.load_epochs(&mut state)?;
         }
@@ -264,7 +261,6 @@ impl PartitionLog {
         for append in &found.appends {
             log.redo(&mut state, append, fetch, keep, now)?;
         }
-        state.segments.iter().try_for_each(Segment::trim)?;
         // One that is not the latest has begun before what was appended since, which knows it; to
         // assign it again would end those that came later.
         for (epoch, start) in &found.epochs {
@@ -529,10 +525,14 @@ impl PartitionLog {
             .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
         if keeps_tail {
             segment.size = size;
-        } else if size < segment.size && found.cut < point.offset {
-            segment.cut(shared, size, point.offset)?;
         } else if size < segment.size {
-            segment.rewind(shared, size, point.offset)?;
+            // Sockets outlive a process that is killed, and the pages that they refer to stay.
+            if segment.size - size >= LENT_TAIL_BYTES_MIN
+                && segment.file_to_write(shared)?.is_resident(size, 1)
+            {
+                segment.count_as_lent();
+            }
+            segment.cut(shared, size, point.offset)?;
         }
         Ok(segment)
     }

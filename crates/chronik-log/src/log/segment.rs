@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_io::fs::{FOLIO_BYTES_MAX, File, OpenMode};
+use chronik_io::fs::{File, OpenMode};
 use chronik_types::{Offset, Timestamp};
 
 use super::scan::SegmentScan;
@@ -265,7 +265,7 @@ impl Segment {
     /// timestamp is now.
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
-        // Only what is committed is lent, so this takes an unclean election.
+        // Only what is committed is lent, so this takes an unclean election, or a recovery.
         let cut = if size < self.lent_upto {
             self.lent_upto = size;
             if let Some(is_void) = self.is_void.take() {
@@ -276,40 +276,6 @@ impl Segment {
             file.set_len(size)
         };
         cut.map_err(|e| FileError::new("truncate", &self.path, e))?;
-        self.end_at(shared, size, end)
-    }
-
-    /// [`Self::cut`] before the same batches are written there again, and then [`Self::trim`]. Sockets
-    /// of a process that was killed may still refer to the folio at `size`: it gets no zeros meanwhile.
-    pub(super) fn rewind(
-        &mut self,
-        shared: &Shared,
-        size: u64,
-        end: Offset,
-    ) -> Result<(), FileError> {
-        let file = self.file_to_write(shared)?;
-        // Writing over pages that are not in memory would read them first.
-        let kept = match file.is_resident(size, 1) {
-            true => size.next_multiple_of(FOLIO_BYTES_MAX).min(self.size),
-            false => size,
-        };
-        file.set_len(kept)
-            .map_err(|e| FileError::new("truncate", &self.path, e))?;
-        self.end_at(shared, size, end)
-    }
-
-    /// Cuts off what [`Self::rewind`] has left and nothing was written over.
-    pub(super) fn trim(&self) -> Result<(), FileError> {
-        let failed = |e| FileError::new("truncate", &self.path, e);
-        match &self.file {
-            Some(file) if self.dirty && file.len().map_err(failed)? > self.size => {
-                file.set_len(self.size).map_err(failed)
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    fn end_at(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         self.dirty = true;
         self.size = size;
         let disk = &*shared.env.disk;

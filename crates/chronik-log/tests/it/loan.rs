@@ -140,58 +140,94 @@ async fn loans_take_an_eighth_as_many_descriptors_as_logs() {
     assert!(lend_all(&log).is_some());
 }
 
-/// On the machine's own files and sockets: what a socket has taken is not the log's to change.
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn what_lies_in_a_socket_outlives_a_truncation_and_other_records_in_its_place() {
-    use chronik_io::net::{bind, connect, send_file};
-    use tokio::io::AsyncReadExt;
-
-    // Beside the build: `/tmp` may be in memory, where nothing is lent.
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let env = env(Arc::new(chronik_io::fs::RealDisk::new()));
-    let (manager, _) = LogManager::open(&env, dir.path(), options()).await.unwrap();
-    let log = manager.create(key("t", 0), Durability::QuorumMemory, LogConfig::default());
-    let log = log.unwrap();
-    write(&log, 1, b"stays");
-    write(&log, 1, &[1; 70_000]);
-    let listener = bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let mut client = connect(&address).await.unwrap();
-    let (_, socket) = listener.accept().await.unwrap().0.into_split();
-    let (loan, all) = (lend_all(&log).unwrap(), read_all(&log));
-    let sent = send_file(&socket, loan.place().0, 0, loan.len(), || true).await;
-    let mut came = vec![0; sent.unwrap().unwrap()];
-    log.truncate(Offset::new(1)).await.unwrap();
-    assert!(all.starts_with(&read_all(&log)));
-    write(&log, 1, &[2; 70_000]);
-    client.read_exact(&mut came).await.unwrap();
-    assert!(came.len() > 4096 && all.starts_with(&came));
-}
-
 #[tokio::test(start_paused = true)]
-async fn recovery_after_a_kill_takes_no_byte_away_that_it_writes_again() {
-    let (world, manager, log) = log_of(&[100]).await;
+async fn no_loan_ends_in_a_tail_that_recovery_cuts_without_care() {
+    let (_world, manager, log) = log_of(&[40_000]).await;
     log.set_class(Durability::QuorumFsync).await.unwrap();
     manager.checkpoint().await.unwrap();
-    write(&log, 1, b"may lie in a socket");
-    manager.flush().await;
-    let all = read_all(&log);
-    write(&log, 1, b"not in the journal");
-    drop((manager, log));
-    world.disk.kill();
-    // Wherever a recovery stands.
-    for steps in 1.. {
-        world.disk.crash_after_ops(steps);
-        let env = world.env();
-        let open = LogManager::open(&env, Path::new(DIR), options());
-        let opened = tokio::time::timeout(Duration::from_secs(60), open).await;
-        world.disk.kill();
-        let there = read_file(&world.disk, Path::new(SEGMENT));
-        assert!(there.starts_with(&all), "after {steps} steps");
-        if matches!(opened, Ok(Ok(_))) {
-            assert_eq!(there.len(), all.len());
-            break;
+    assert!(lend_all(&log).is_some());
+    write(&log, 1, b"value");
+    assert!(lend_all(&log).is_none());
+    write(&log, 256, &[1; 1024]);
+    assert!(lend_all(&log).is_some());
+}
+
+/// On the machine's own files and sockets: what a socket has taken is not the log's to change.
+#[cfg(target_os = "linux")]
+mod in_a_socket {
+    use chronik_io::fs::{File, RealDisk};
+    use chronik_io::net::{TcpStream, bind, connect, send_file};
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    async fn open(dir: &Path) -> LogManager {
+        let env = env(Arc::new(RealDisk::new()));
+        LogManager::open(&env, dir, options()).await.unwrap().0
+    }
+
+    /// Beside the build: `/tmp` may be in memory, where nothing is lent.
+    async fn one_record() -> (tempfile::TempDir, LogManager, Arc<PartitionLog>) {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let manager = open(dir.path()).await;
+        let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+        let log = log.unwrap();
+        write(&log, 1, b"stays");
+        (dir, manager, log)
+    }
+
+    /// A socket with the beginning of a file in it, and what that was.
+    async fn send(file: &dyn File) -> (TcpStream, Vec<u8>) {
+        let listener = bind("127.0.0.1:0").await.unwrap();
+        let client = connect(&listener.local_addr().unwrap().to_string()).await;
+        let (_, socket) = listener.accept().await.unwrap().0.into_split();
+        let mut bytes = vec![0; 8192];
+        // A machine may empty its cache at any moment; reading brings the pages back.
+        for _ in 0..2 {
+            file.read_at(&mut bytes, 0).unwrap();
+            let sent = send_file(&socket, file, 0, bytes.len(), || true).await;
+            if sent.unwrap().is_some() {
+                return (client.unwrap(), bytes);
+            }
         }
+        panic!("nothing is sent from the page cache")
+    }
+
+    async fn assert_comes((mut client, sent): (TcpStream, Vec<u8>)) {
+        let mut came = Vec::new();
+        client.read_to_end(&mut came).await.unwrap();
+        assert!(came == sent);
+    }
+
+    #[tokio::test]
+    async fn records_outlive_a_truncation_and_others_in_their_place() {
+        let (_dir, _manager, log) = one_record().await;
+        let stays = read_all(&log);
+        write(&log, 1, &[1; 70_000]);
+        let loan = (0..2).find_map(|_| {
+            read_all(&log);
+            lend_all(&log)
+        });
+        let sent = send(loan.unwrap().place().0).await;
+        log.truncate(Offset::new(1)).await.unwrap();
+        assert_eq!(read_all(&log), stays);
+        write(&log, 1, &[2; 70_000]);
+        assert_comes(sent).await;
+    }
+
+    #[tokio::test]
+    async fn a_tail_outlives_the_recovery_that_cuts_it() {
+        let (dir, manager, log) = one_record().await;
+        let stays = read_all(&log);
+        manager.close().await.unwrap();
+        drop((manager, log));
+        let path = dir.path().join("t-0/00000000000000000000.log");
+        let file = RealDisk::new().open(&path, OpenMode::ReadWrite).unwrap();
+        let tail = [vec![1; 256 << 10].into()];
+        file.write_at(&tail, stays.len() as u64).unwrap();
+        let sent = send(&*file).await;
+        let _manager = open(dir.path()).await;
+        assert_eq!(std::fs::read(path).unwrap(), stays);
+        assert_comes(sent).await;
     }
 }

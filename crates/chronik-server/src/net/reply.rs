@@ -65,6 +65,10 @@ impl Reply {
         let Some(sent) = send_file(socket, file, position, len, || loan.is_good()).await? else {
             return Ok(Sent::MustRead);
         };
+        if !loan.is_good() {
+            // Cut while it was sent: the read says so, and the frame stays incomplete.
+            return Ok(Sent::MustRead);
+        }
         self.advance_loan(sent);
         Ok(Sent::Some)
     }

@@ -18,10 +18,13 @@ use tokio::sync::watch;
 
 use super::{Mark, Place, Start};
 use crate::batch::{HEADER_BYTES, Header};
-use crate::log::PartitionLog;
+use crate::log::{PartitionLog, State};
 
 /// Less is copied: the system calls of a loan cost as much as that.
 const LOAN_BYTES_MIN: usize = 64 << 10;
+/// No loan ends behind a recovery point by less. A recovery spares the sockets of the process before it
+/// at the price of a write to the device, and shall not pay that for thousands of barely dirty logs.
+pub(in crate::log) const LENT_TAIL_BYTES_MIN: u64 = 256 << 10;
 /// Behind a batch of fewer bytes more than one header is read at once.
 const SMALL_BATCH_BYTES: usize = 4 << 10;
 /// How much is read then: it stays in the processor's cache.
@@ -141,8 +144,8 @@ impl Drop for Ticket {
 impl PartitionLog {
     /// Lends whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
     /// batches that end below `upto` (exclusive). `None` means that they are to be [read](Self::read):
-    /// they are below 64 KiB, not in memory, too many loans are out, or anything is wrong.
-    /// Does not wait for their pages.
+    /// they are below 64 KiB, not in memory, just behind a checkpoint, too many loans are out, or
+    /// anything is wrong. Does not wait for their pages.
     #[must_use]
     pub fn lend(&self, from: Offset, bytes_max: usize, upto: Offset) -> Option<Loan> {
         let place = self.find(from, upto).ok()??;
@@ -152,11 +155,11 @@ impl PartitionLog {
         let max = self.shared.options.open_files_max / 8;
         let ticket = self.shared.loans.ticket(place.file.identity()?, max)?;
         let mut state = self.lock();
-        if state.generations() != place.generations {
+        let end = position + len as u64;
+        if state.generations() != place.generations || state.is_in_short_tail(place.base, end) {
             return None;
         }
         let at = state.segment_of(place.base)?;
-        let end = position + len as u64;
         let is_void = state.segments.get_mut(at)?.lend(end);
         let mark = Mark {
             next,
@@ -171,6 +174,20 @@ impl PartitionLog {
             len,
             is_void,
             _ticket: Arc::new(ticket),
+        })
+    }
+}
+
+impl State {
+    /// Whether a position lies just behind any point at which a recovery may cut its segment.
+    fn is_in_short_tail(&self, base: Offset, position: u64) -> bool {
+        let points = [self.journaled_point, self.recovery_point, self.coming_point];
+        points.iter().any(|point| {
+            let behind = position.saturating_sub(point.position);
+            // A cut at 0 goes through no page.
+            point.segment == Some(base)
+                && point.position > 0
+                && (1..LENT_TAIL_BYTES_MIN).contains(&behind)
         })
     }
 }
