@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::epochs;
 use crate::error::FileError;
+use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers;
 use crate::shared::Shared;
@@ -191,7 +192,12 @@ impl PartitionLog {
         if take_snapshot {
             state.snapshot_at = Some(state.log_end);
         }
-        let has_snapshot = state.rolled_snapshot.take().is_some() || take_snapshot;
+        // That of a roll may have been truncated away since.
+        let rolled = state.rolled_snapshot.take().map(|(path, ..)| path);
+        let is_rolled = |at| rolled.is_some_and(|path| path.ends_with(producers::file_name(at)));
+        let snapshot = state
+            .snapshot_at
+            .filter(|at| take_snapshot || is_rolled(*at));
         state.epochs_dirty &= !take_epochs;
         state.names_dirty &= !take_names;
         let point = match (with_active, state.segments.back()) {
@@ -213,7 +219,7 @@ impl PartitionLog {
             files,
             dir: take_names.then(|| self.dir.clone()),
             rename,
-            snapshot: state.snapshot_at.filter(|_| has_snapshot),
+            snapshot,
             point,
             covered: state.pending.map_or(state.assigned, |pending| pending - 1),
             log_start: state.log_start,
@@ -297,6 +303,13 @@ impl PartitionLog {
         state: &mut State,
     ) -> Result<(PathBuf, Arc<dyn File>, u64), FileError> {
         let end = state.log_end;
+        let path = self.dir.join(producers::file_name(end));
+        if state.snapshot_at == Some(end)
+            && let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
+        {
+            // It may be synced, and would be no more if it were written again.
+            return Ok((path, file, 0));
+        }
         let oldest = self.shared.env.clock.wall().as_millis();
         let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
         state
@@ -305,7 +318,10 @@ impl PartitionLog {
         let bytes = producers::encode(&state.producers);
         let written = self.write_whole(&producers::file_name(end), bytes)?;
         // The newest that is synced stays: should a crash tear those after it, it is used.
-        if let Some(synced) = state.synced_snapshot.take() {
+        // Recovery keeps none beyond the point that it finds in the journal.
+        if state.journaled_point == state.recovery_point
+            && let Some(synced) = state.synced_snapshot.take()
+        {
             self.remove_snapshots(Offset::ZERO, synced)?;
         }
         state.names_dirty = true;

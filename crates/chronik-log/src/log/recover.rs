@@ -679,8 +679,12 @@ impl PartitionLog {
         let now = shared.env.clock.wall().as_millis();
         let (mut known, mut from) = (Producers::default(), state.log_start);
         state.snapshot_at = None;
-        state.synced_snapshot = None;
-        for taken_at in self.snapshots()?.into_iter().rev() {
+        let snapshots = self.snapshots()?;
+        // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
+        // may be of a roll after that.
+        let passed = |at: &Offset| *at < state.recovery_point.offset;
+        state.synced_snapshot = snapshots.iter().copied().rfind(passed);
+        for taken_at in snapshots.into_iter().rev() {
             if taken_at > state.log_end {
                 continue;
             }
@@ -689,9 +693,6 @@ impl PartitionLog {
                     read.all_seen(now);
                     (known, from) = (read, taken_at.max(state.log_start));
                     state.snapshot_at = Some(taken_at);
-                    // The checkpoint that went past the newest one has synced it.
-                    state.synced_snapshot =
-                        Some(taken_at).filter(|at| *at <= state.recovery_point.offset);
                     break;
                 }
                 None => {

@@ -315,3 +315,31 @@ async fn producers_of_deleted_batches_outlive_a_power_cut_after_checkpoints_that
         assert_eq!(log.producers().len(), 1, "healed: {is_healed}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_roll_leaves_the_synced_snapshot_of_its_offset_as_it_is() {
+    let world = SimWorld::new();
+    let options = LogManagerOptions {
+        index_sync_bytes: 1,
+        ..options()
+    };
+    let (manager, _) = world.open_with(options).await;
+    let config = LogConfig {
+        segment_bytes: 100,
+        ..LogConfig::default()
+    };
+    let log = manager.create(key("t", 0), Durability::QuorumFsync, config);
+    let log = log.unwrap();
+    write(&log, 1, b"value");
+    manager.checkpoint().await.unwrap();
+    write(&log, 1, b"value");
+    assert_eq!(log.segments().len(), 2);
+    assert_eq!(world.disk.counters("*.snapshot").writes, 1);
+    for _ in 0..5 {
+        manager.checkpoint().await.unwrap();
+        write(&log, 1, b"value");
+    }
+    let files = world.disk.list("/data/t-0".as_ref()).unwrap();
+    let snapshots = files.iter().filter(|file| file.name.ends_with(".snapshot"));
+    assert_eq!(snapshots.count(), 2);
+}
