@@ -154,6 +154,14 @@ fn median<T: Ord + Copy>(values: &mut [T]) -> T {
     values[values.len() / 2]
 }
 
+/// The median of the rounds that others are measured against, without those that a pause of the machine
+/// has made ten times the best: against these anything would pass.
+fn baseline(rounds: &[Duration]) -> Duration {
+    let best = rounds.iter().min().copied().unwrap_or_default();
+    let calm = rounds.iter().copied().filter(|round| *round <= best * 10);
+    median(&mut calm.collect::<Vec<_>>())
+}
+
 /// Which kind each run of a comparison is: A B, then B A, and so on, so that what drifts hits all
 /// alike.
 fn interleaved(kinds: usize, rounds: usize) -> impl Iterator<Item = usize> {
@@ -192,6 +200,12 @@ fn mib(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_of_the_machine_do_not_raise_a_baseline() {
+        let rounds = [215, 1, 127, 2].map(Duration::from_millis);
+        assert_eq!(baseline(&rounds), rounds[3]);
+    }
 
     #[test]
     fn parts_have_names_of_their_own_and_the_median_is_in_the_middle() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_client::{Client, NewTopic, OffsetSpec};
 use chronik_types::PartitionId;
 
-use super::{interleaved, is_within, median, millis, times};
+use super::{baseline, interleaved, is_within, median, millis, times};
 use crate::disk::write_back;
 use crate::fill::Fill;
 use crate::metrics::Metrics;
@@ -70,7 +70,7 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             done.in_words(),
         ));
     }
-    let [quiet, busy] = latencies.map(|mut all| median(&mut all));
+    let (quiet, busy) = (baseline(&latencies[0]), median(&mut latencies[1]));
     let ratio = times(busy, quiet);
     let mut outcome = Outcome::default();
     outcome.judge(

@@ -16,7 +16,7 @@ use chronik_protocol::BatchIter;
 use chronik_types::PartitionId;
 use tokio::task::JoinSet;
 
-use super::{interleaved, is_within, median, mib, millis, times};
+use super::{baseline, interleaved, is_within, median, mib, millis, times};
 use crate::batches::{FETCH, create_topic, fetch_from};
 use crate::disk::{make_cold, write_back};
 use crate::fill::Fill;
@@ -84,7 +84,8 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             millis(written.percentile(99)),
         ));
     }
-    let [alone, fast, slow] = latencies.map(|mut all| median(&mut all));
+    let alone = baseline(&latencies[0]);
+    let [_, fast, slow] = latencies.map(|mut all| median(&mut all));
     let [_, fast_produced, slow_produced] = produced.map(|mut all| median(&mut all));
     let said = |latency, produced| {
         format!(
