@@ -341,7 +341,11 @@ fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, S
         ("user_per_gb", used.user / gb),
         ("kernel_per_gb", used.kernel / gb),
         ("mb_per_s", number(said, "mb_per_s")?),
-        ("disk_share", used.disk_bytes as f64 / 1e9 / gb),
+        // To hundredths: a ratio of two stray pages says nothing.
+        (
+            "disk_share",
+            (used.disk_bytes as f64 / 1e7 / gb).round() / 100.0,
+        ),
         ("core_busy", used.cpu / number(said, "seconds")?),
     ])
 }
