@@ -125,7 +125,8 @@ pub(crate) async fn accept(node: Arc<Shared>, listener: TcpListener, name: Arc<s
         };
         let panicked = Arc::clone(&node);
         task::spawn_isolated(
-            connection::serve(Arc::clone(&node), socket, info, charge),
+            // Boxed, or each future that wraps it has room for a copy of its kilobytes.
+            Box::pin(connection::serve(Arc::clone(&node), socket, info, charge)),
             move || {
                 panicked.metrics.connection_panicked();
                 tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
