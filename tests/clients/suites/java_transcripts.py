@@ -219,16 +219,22 @@ def played(session, call, record):
     return f"$ {line}\n{given}{kafka}" + ("" if unneeded else reason + chronik)
 
 
-def names(folder):
-    return sorted(os.path.basename(path)[:-4] for path in glob.glob(os.path.join(folder, "*.txt")))
+def names(folder, disturbing=False):
+    """A transcript disturbs others if it changes the brokers' defaults: all topics are described with them."""
+    paths = sorted(glob.glob(os.path.join(folder, "*.txt")))
+    return [os.path.basename(path)[:-4] for path in paths if ("--alter --broker-defaults" in read(path)) == disturbing]
 
 
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER), alone=True)
+@test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER, disturbing=True), alone=True,
+      undisturbed=True)
 def transcript(context, name):
     play(context, os.path.join(FOLDER, f"{name}.txt"))
 
 
 @test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE), alone=False)
+@test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE, disturbing=True), alone=False,
+      undisturbed=True)
 def three(context, name):
     play(context, os.path.join(THREE, f"{name}.txt"))
 
