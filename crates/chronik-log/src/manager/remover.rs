@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use super::Bandwidth;
 use crate::error::FileError;
+use crate::index::open_if_there;
 use crate::shared::{Deletion, Shared};
 
 /// So much is freed per second.
@@ -94,10 +95,8 @@ impl Remover {
 
     async fn remove_file(&mut self, path: &Path) -> Result<(), FileError> {
         let disk = &self.shared.env.disk;
-        let file = match disk.open(path, OpenMode::ReadWrite) {
-            Ok(file) => file,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(FileError::new("open", path, e)),
+        let Some(file) = open_if_there(&**disk, path, OpenMode::ReadWrite)? else {
+            return Ok(());
         };
         if let Some(back) = self.shared.loans.of(&*file) {
             let path = path.to_owned();

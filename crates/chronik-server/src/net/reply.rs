@@ -35,13 +35,6 @@ pub(super) enum Sent {
     MustRead,
 }
 
-impl From<Rope> for Reply {
-    fn from(rope: Rope) -> Self {
-        let loans = VecDeque::new();
-        Self { rope, loans }
-    }
-}
-
 impl Reply {
     pub(super) fn len(&self) -> usize {
         let loans = self.loans.iter();
@@ -66,7 +59,8 @@ impl Reply {
             return Ok(Sent::MustRead);
         };
         if !loan.is_good() {
-            // Cut while it was sent: the read says so, and the frame stays incomplete.
+            // Cut while it was sent: the read says so and ends the connection. That is too late only
+            // if these were the frame's last bytes, as they can be below Fetch v12.
             return Ok(Sent::MustRead);
         }
         self.advance_loan(sent);
