@@ -21,7 +21,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod elect_leaders;
-mod fetch;
+pub(crate) mod fetch;
 mod find_coordinator;
 mod groups;
 mod incremental_alter_configs;
@@ -47,12 +47,12 @@ use chronik_protocol::{
     decode_request_header, encode_response_around,
 };
 
-pub(crate) use fetch::session::FetchSessions;
+pub(crate) use crate::broker::fetch_session::FetchSessions;
 
-use crate::net::budget::Reservation;
-use crate::net::connection::PendingAnswer;
+use crate::broker::Shared;
+use crate::listener::kafka::PendingAnswer;
 use crate::net::{ConnectionInfo, Frame, Reply};
-use crate::shared::Shared;
+use crate::resources::memory_budget::Reservation;
 
 /// Every API that clients are served, by key.
 pub(crate) const TABLE: &[Api] = &[

@@ -32,8 +32,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use groups::GroupCoordinator;
 
-use crate::net::budget::Reservation;
-use crate::replica_manager::ReplicaManager;
+use crate::replica::manager::ReplicaManager;
+use crate::resources::memory_budget::Reservation;
 
 use served_shard::ServedShard;
 use shard::{Command, ShardTask};

@@ -2,13 +2,11 @@
 //!
 //! Absent: what a request means (`api`), and where data lives.
 
-pub(crate) mod budget;
-pub(crate) mod connection;
-mod frame_reader;
-pub(crate) mod listener;
+pub(crate) mod bind;
+pub(crate) mod frame_reader;
 mod reply;
-mod reply_writer;
+pub(crate) mod reply_writer;
 
-pub(crate) use connection::ConnectionInfo;
+pub(crate) use crate::listener::kafka::ConnectionInfo;
 pub(crate) use frame_reader::Frame;
 pub(crate) use reply::Reply;

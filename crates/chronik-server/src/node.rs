@@ -8,6 +8,7 @@
 //! the lifecycle's state. A single node takes the same path with a quorum of one.
 
 mod budgets;
+pub(crate) mod inspector;
 mod listeners;
 mod start_error;
 mod storage;
@@ -26,37 +27,37 @@ use tokio::sync::watch;
 
 pub use self::start_error::StartError;
 use crate::api::FetchSessions;
-use crate::broker_sessions::BrokerSessions;
-use crate::catch_up::CatchUp;
-use crate::controller_client::ControllerClient;
-use crate::controller_runtime;
+use crate::broker::Shared;
+use crate::broker::producer_ids::ProducerIds;
 use crate::coordinator::GroupCoordinator;
-use crate::data_dir::DataDir;
-use crate::disk_space::DiskSpace;
-use crate::features;
-use crate::formation::{self, Formation, Voter};
-use crate::health::{Health, Stage};
-use crate::high_watermarks::HighWatermarks;
-use crate::http::{self, Pages};
-use crate::internal::{self, Peers, Secret, Services};
-use crate::last_refused::LastRefused;
-use crate::lifecycle;
-use crate::log_levels::{LogLevels, NoLogLevels};
-use crate::membership;
-use crate::metrics::Metrics;
-use crate::net::listener::{accept, bind};
-use crate::old_reads::OldReads;
-use crate::onlooker::Onlooker;
-use crate::producer_ids::ProducerIds;
-use crate::publisher;
-use crate::quorum::QuorumClient;
-use crate::replica_manager::ReplicaManager;
-use crate::replication::fetcher::Fetchers;
-use crate::replication::{Replication, proposals};
-use crate::retention;
+use crate::listener::http::{self, Pages};
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::controller_client::ControllerClient;
+use crate::metadata::controller_runtime;
+use crate::metadata::formation::{self, Formation, Voter};
+use crate::metadata::membership;
+use crate::metadata::quorum::QuorumClient;
+use crate::metadata::read_barrier::CatchUp;
+use crate::net::bind::{accept, bind};
+use crate::node::inspector::Onlooker;
+use crate::peer::{self, Peers, Secret, Services};
+use crate::replica::high_watermark_checkpoint::HighWatermarks;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::fetcher::Fetchers;
+use crate::replica::replication::{Replication, isr_proposals};
+use crate::resources::cold_read_throttle::OldReads;
+use crate::resources::data_dir::DataDir;
+use crate::resources::disk_space::DiskSpace;
+use crate::settings::features;
 use crate::settings::{Endpoint, NodeConfig};
-use crate::shared::Shared;
-use crate::upkeep;
+use crate::tasks::lifecycle;
+use crate::tasks::metadata_publisher;
+use crate::tasks::partition_maintenance;
+use crate::tasks::retention;
+use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
+use crate::telemetry::log_once::LastRefused;
+use crate::telemetry::metrics::Metrics;
 
 /// A clean stop gives up after this long; nothing acknowledged depends on it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -232,7 +233,7 @@ impl Node {
         task::spawn_owner(
             &shared.env.exit,
             "publisher",
-            publisher::publish(feed, Arc::clone(&replicas), groups, peers, image),
+            metadata_publisher::publish(feed, Arc::clone(&replicas), groups, peers, image),
         );
         if let Some(listener) = internal {
             let services = Services {
@@ -247,13 +248,16 @@ impl Node {
                 replicas: Arc::clone(&replicas),
                 peers: Arc::clone(&shared.peers),
             };
-            tasks.spawn(internal::accept(services, listener));
+            tasks.spawn(peer::accept(services, listener));
         }
         tasks.spawn(formation.run());
-        tasks.spawn(internal::probe_suspects(Arc::clone(&shared), sessions));
-        tasks.spawn(proposals::run(Arc::clone(&shared)));
+        tasks.spawn(peer::probe_suspects(Arc::clone(&shared), sessions));
+        tasks.spawn(isr_proposals::run(Arc::clone(&shared)));
         tasks.spawn(membership::run(Arc::clone(&shared), raft.clone()));
-        tasks.spawn(upkeep::run(Arc::clone(&shared), raft.clone()));
+        tasks.spawn(partition_maintenance::run(
+            Arc::clone(&shared),
+            raft.clone(),
+        ));
         tasks.spawn(high_watermarks.keep(Arc::clone(&replicas)));
         tasks.spawn(replicas.watch_deadlines());
         run_beside(&shared, &mut tasks);

@@ -5,10 +5,14 @@
 //! Absent: reading the environment or files (the binary does), topic settings (the controller's
 //! `topic_config` has those).
 
+pub(crate) mod broker;
 mod cluster;
 mod endpoint;
+pub(crate) mod features;
+pub(crate) mod internal_topics;
 mod names;
 mod node_config;
+pub(crate) mod topic;
 
 use std::fmt;
 

@@ -13,14 +13,14 @@ use chronik_raft::Member;
 use chronik_replication::MinIsr;
 use chronik_types::{DirectoryId, LogIndex, NodeId, Uuid};
 
-use crate::disk_space::DiskSpace;
-use crate::high_watermarks::HighWatermarks;
-use crate::internal::{Peers, Secret};
-use crate::replica_manager::ReplicaManager;
-use crate::replication::Replication;
-use crate::replication::fetcher::Fetchers;
+use crate::peer::{Peers, Secret};
+use crate::replica::high_watermark_checkpoint::HighWatermarks;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::Replication;
+use crate::replica::replication::fetcher::Fetchers;
+use crate::resources::disk_space::DiskSpace;
 use crate::settings::NodeConfig;
-use crate::topic_settings::{ProduceRules, TimestampBounds};
+use crate::settings::topic::{ProduceRules, TimestampBounds};
 
 /// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.
 pub(crate) fn two_brokers() -> MetadataImage {

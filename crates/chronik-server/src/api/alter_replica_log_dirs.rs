@@ -14,8 +14,8 @@ use chronik_protocol::generated::alter_replica_log_dirs_response::{
 use chronik_types::{ErrorCode, PartitionId};
 
 use super::{Context, Handled, Handler};
-use crate::error_code::of_partition;
-use crate::partition::PartitionError;
+use crate::replica::error_code::of_partition;
+use crate::replica::partition::PartitionError;
 
 pub(super) struct AlterReplicaLogDirs;
 

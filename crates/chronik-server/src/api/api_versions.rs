@@ -16,7 +16,7 @@ use chronik_protocol::{ApiKey, Str};
 use chronik_types::ErrorCode;
 
 use super::{Answer, Context, Handled, Handler, Refused, TABLE};
-use crate::features::SUPPORTED;
+use crate::settings::features::SUPPORTED;
 
 pub(super) struct ApiVersions;
 

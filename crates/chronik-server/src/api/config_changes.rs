@@ -14,7 +14,7 @@ use chronik_types::ErrorCode;
 
 use super::Context;
 use super::config_resource::invalid;
-use crate::log_levels::LevelChange;
+use crate::telemetry::log_levels::LevelChange;
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;

@@ -16,7 +16,7 @@ use chronik_protocol::generated::create_topics_response::{
 use chronik_types::{NodeId, PartitionId, TopicName};
 
 use super::{Context, Handled, Handler, message};
-use crate::topic_settings::effective;
+use crate::settings::topic::effective;
 
 pub(super) struct CreateTopics;
 
@@ -136,7 +136,7 @@ fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<Creatab
                 value: Some(own.map_or(found.value, String::as_str).into()),
                 read_only: false,
                 config_source: match own {
-                    Some(_) => crate::broker_settings::Origin::Topic as i8,
+                    Some(_) => crate::settings::broker::Origin::Topic as i8,
                     None => found.origin as i8,
                 },
                 is_sensitive: false,

@@ -23,10 +23,10 @@ use chronik_protocol::generated::delete_records_response::{
 use chronik_types::{ErrorCode, Instant, Offset, PartitionId};
 
 use super::{Context, Handled, Handler};
-use crate::changes::names;
-use crate::error_code::of_partition;
-use crate::partition::Partition;
-use crate::topic_settings::is_compacted_only;
+use crate::metadata::change_log::names;
+use crate::replica::error_code::of_partition;
+use crate::replica::partition::Partition;
+use crate::settings::topic::is_compacted_only;
 
 const HIGH_WATERMARK: i64 = -1;
 /// This node's own sync may take so long, however short the request's timeout is: a client may give

@@ -7,7 +7,7 @@
 //! Version notes: v1 synonyms; v3 types and documentation.
 
 mod entries;
-mod room;
+mod size_limit;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,10 +23,10 @@ use chronik_protocol::generated::describe_configs_response::{
 use chronik_types::ErrorCode;
 
 use self::entries::{Entries, Wanted};
-use self::room::Room;
 use super::config_resource::{Resource, described, invalid};
 use super::{Context, Handled, Handler, message};
-use crate::broker_settings::BrokerSettings;
+use crate::settings::broker::BrokerSettings;
+use size_limit::Room;
 
 pub(super) struct DescribeConfigs;
 
@@ -144,8 +144,8 @@ mod tests {
 
     use super::*;
     use crate::api::config_resource::BROKER;
-    use crate::log_levels::NoLogLevels;
     use crate::settings::{NodeConfig, Source};
+    use crate::telemetry::log_levels::NoLogLevels;
 
     #[test]
     fn a_resource_that_comes_again_gets_its_answer_again_and_no_other() {

@@ -9,7 +9,7 @@ use chronik_protocol::generated::describe_producers_response::{
 use chronik_types::{ErrorCode, Offset, PartitionId, Sequence};
 
 use super::{Context, Handled, Handler};
-use crate::error_code::of_partition;
+use crate::replica::error_code::of_partition;
 
 pub(super) struct DescribeProducers;
 

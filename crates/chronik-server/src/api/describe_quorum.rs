@@ -17,9 +17,9 @@ use chronik_protocol::generated::describe_quorum_response::{
 use chronik_types::{ErrorCode, Timestamp, Uuid};
 
 use super::{Context, Handled, Handler, message};
-use crate::quorum::{Quorum, QuorumReplica};
+use crate::broker::Shared;
+use crate::metadata::quorum::{Quorum, QuorumReplica};
 use crate::settings::Endpoint;
-use crate::shared::Shared;
 
 /// Kafka's name of the metadata log; its only partition is 0.
 const TOPIC: &str = "__cluster_metadata";

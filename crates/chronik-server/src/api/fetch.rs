@@ -9,8 +9,7 @@
 //! (KIP-951). From v11 on replicas that follow serve too, and where it is set so a leader sends
 //! consumers to the one in their rack (KIP-392).
 
-mod read;
-pub(crate) mod session;
+pub(crate) mod read;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ use chronik_protocol::generated::fetch_response::{
 use chronik_types::ErrorCode;
 
 use super::{Context, Handled, Handler};
-use crate::partition::{FetchWaiter, Partition};
+use crate::replica::partition::{FetchWaiter, Partition};
 use read::{Outcome, PartitionAnswer, Plan, ReadLimits};
 
 pub(super) struct Fetch;

@@ -15,8 +15,8 @@ use chronik_protocol::generated::find_coordinator_response::{
 use chronik_types::ErrorCode;
 
 use super::{Context, Handled, Handler, message};
-use crate::internal_topics::CONSUMER_OFFSETS;
-use crate::shared::BrokerView;
+use crate::broker::BrokerView;
+use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -18,7 +18,7 @@ use chronik_protocol::generated::incremental_alter_configs_response::{
 use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
 use super::config_resource::{Resource, invalid, resource};
 use super::{Context, Handled, Handler, message};
-use crate::log_levels::judge_levels;
+use crate::telemetry::log_levels::judge_levels;
 
 pub(super) struct IncrementalAlterConfigs;
 

@@ -23,8 +23,8 @@ use chronik_protocol::{Response as _, Str};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 use super::{Context, Handled, Handler};
-use crate::error_code::{may_be_outdated, of_partition, of_read};
-use crate::partition::Partition;
+use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
+use crate::replica::partition::Partition;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

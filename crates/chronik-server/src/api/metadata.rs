@@ -22,8 +22,8 @@ use chronik_protocol::generated::metadata_response::{
 use chronik_types::{ErrorCode, NodeId, TopicId, TopicName};
 
 use super::{Context, Handled, Handler, authorized_operations};
-use crate::features;
-use crate::health::Stage;
+use crate::settings::features;
+use crate::telemetry::health::Stage;
 
 pub(super) struct Metadata;
 

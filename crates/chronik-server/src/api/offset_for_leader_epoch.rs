@@ -12,7 +12,7 @@ use chronik_protocol::generated::offset_for_leader_epoch_response::{
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::{Context, Handled, Handler};
-use crate::error_code::of_partition;
+use crate::replica::error_code::of_partition;
 
 pub(super) struct OffsetForLeaderEpoch;
 

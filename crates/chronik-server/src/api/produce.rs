@@ -25,10 +25,10 @@ use chronik_replication::Acks;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::{Answer, Api, Context, Pending, Refused, decode, encode, message};
-use crate::append::{Allowance, AppendRequest, Rejected, append};
-use crate::error_code::{Failure, may_be_outdated};
-use crate::net::connection::PendingAnswer;
-use crate::partition::{Committed, CurrentLeader, LeadershipLost};
+use crate::listener::kafka::PendingAnswer;
+use crate::replica::error_code::{Failure, may_be_outdated};
+use crate::replica::partition::{Committed, CurrentLeader, LeadershipLost};
+use crate::replica::validator::{Allowance, AppendRequest, Rejected, append};
 
 pub(super) const API: Api = Api::new(ApiKey::Produce, 3..=13, never);
 

@@ -14,10 +14,10 @@ use chronik_types::{ErrorCode, PartitionId};
 
 use super::CoordinatorRuntime;
 use super::served_shard::{News, ServedShard};
-use crate::internal_topics::CONSUMER_OFFSETS;
-use crate::net::budget::Reservation;
-use crate::replica_manager::ReplicaManager;
+use crate::replica::manager::ReplicaManager;
+use crate::resources::memory_budget::Reservation;
 use crate::settings::NodeConfig;
+use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
 /// See the module's documentation.
 pub(crate) struct GroupCoordinator {

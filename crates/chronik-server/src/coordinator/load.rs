@@ -20,7 +20,7 @@ use chronik_types::{LeaderEpoch, Offset};
 use tokio::sync::oneshot;
 
 use super::served_shard::{News, ServedShard};
-use crate::partition::{FetchWaiter, Partition, PartitionError, Positions};
+use crate::replica::partition::{FetchWaiter, Partition, PartitionError, Positions};
 
 /// Bytes that are read and taken over at once.
 const STEP_BYTES: usize = 1 << 20;

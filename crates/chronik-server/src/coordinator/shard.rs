@@ -28,8 +28,10 @@ use super::LoadFacts;
 use super::load::load;
 use super::served_shard::{News, ServedShard};
 use super::warm::Warm;
-use crate::net::budget::Reservation;
-use crate::partition::{Committed, LeadershipLost, Partition, PartitionError, ProduceError};
+use crate::replica::partition::{
+    Committed, LeadershipLost, Partition, PartitionError, ProduceError,
+};
+use crate::resources::memory_budget::Reservation;
 
 /// How long an answer waits for its records to be committed, as Kafka's coordinator does.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use chronik_types::{Incarnation, Instant, Offset, TopicName, Uuid};
 
 use super::served_shard::News;
 use super::*;
-use crate::replication::wire::Held;
+use crate::replica::replication::wire::Held;
 use crate::testing;
 
 const NODE: NodeId = NodeId::new(1);

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::load::{Loaded, keep_warm};
 use super::served_shard::ServedShard;
-use crate::partition::Partition;
+use crate::replica::partition::Partition;
 
 /// A task that follows a shard's log. It ends when this is dropped.
 pub(super) struct Warm<S> {

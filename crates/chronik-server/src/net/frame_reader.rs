@@ -13,7 +13,7 @@ use chronik_io::net::OwnedReadHalf;
 use chronik_protocol::ApiKey;
 use tokio::io::{AsyncReadExt, BufReader};
 
-use super::budget::{Budget, Reservation};
+use crate::resources::memory_budget::{Budget, Reservation};
 
 /// Largest frame of anything but Produce, in bytes.
 const FRAME_BYTES_MAX: usize = 8 << 20;

@@ -36,7 +36,7 @@ pub(super) enum Sent {
 }
 
 impl Reply {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let loans = self.loans.iter();
         let behind = loans.map(|(loan, rope)| loan.len() + rope.len());
         self.rope.len() + behind.sum::<usize>()

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use chronik_io::net::OwnedWriteHalf;
 
-use super::budget::{Budget, Reservation};
 use super::reply::{Reply, Sent};
+use crate::resources::memory_budget::{Budget, Reservation};
 
 /// A reply that the client does not take for this long ends the connection.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const PRESSED_BYTES_MIN: usize = 8 << 10;
 
 /// Why a reply was not written.
 #[derive(Debug)]
-pub(super) enum WriteEnd {
+pub(crate) enum WriteEnd {
     /// The socket failed.
     Io(io::Error),
     /// Records that were to be sent from a file cannot be had any more.
@@ -63,7 +63,7 @@ impl fmt::Display for WriteEnd {
 }
 
 /// The write half of a connection.
-pub(super) struct ReplyWriter {
+pub(crate) struct ReplyWriter {
     socket: OwnedWriteHalf,
     /// Where room for a reply is taken that brings none.
     unread: Budget,
@@ -74,7 +74,7 @@ pub(super) struct ReplyWriter {
 impl ReplyWriter {
     /// `unread` is charged for what a client leaves unread; `shared` are all pools whose waiters
     /// count.
-    pub(super) fn new(socket: OwnedWriteHalf, unread: Budget, shared: [Budget; 3]) -> Self {
+    pub(crate) fn new(socket: OwnedWriteHalf, unread: Budget, shared: [Budget; 3]) -> Self {
         Self {
             socket,
             unread,
@@ -83,7 +83,7 @@ impl ReplyWriter {
     }
 
     /// Writes a whole reply; `held` is its room if it brought any.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &mut self,
         mut reply: Reply,
         held: Option<Reservation>,

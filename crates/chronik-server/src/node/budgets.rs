@@ -1,7 +1,7 @@
 //! How a node's memory for clients is shared out.
 
-use crate::append::OpenRoom;
-use crate::net::budget::Budget;
+use crate::replica::validator::OpenRoom;
+use crate::resources::memory_budget::Budget;
 use crate::settings::NodeConfig;
 
 /// Held for clients at most, where the settings do not say: this, or a quarter of memory.

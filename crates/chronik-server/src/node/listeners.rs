@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use chronik_io::net::TcpListener;
 
 use super::StartError;
-use crate::net::listener::bind;
+use crate::net::bind::bind;
 use crate::settings::{Endpoint, NodeConfig};
 
 /// The Kafka listeners and their addresses, in the order of the settings.

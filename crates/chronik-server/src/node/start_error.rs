@@ -7,9 +7,9 @@ use chronik_io::MOVE_ASIDE;
 use chronik_raft::RaftStartError;
 use chronik_types::NodeId;
 
-use crate::data_dir::DataDirError;
-use crate::formation::{self, Voter};
-use crate::net::listener::BindError;
+use crate::metadata::formation::{self, Voter};
+use crate::net::bind::BindError;
+use crate::resources::data_dir::DataDirError;
 use crate::settings::Endpoint;
 
 /// Why a node did not start.

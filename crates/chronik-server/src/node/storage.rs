@@ -8,10 +8,11 @@ use chronik_log::{LogManager, LogManagerOptions, Progress, RecoveryReport};
 use chronik_types::Durability;
 
 use super::StartError;
-use crate::broker_settings::BrokerSettings;
-use crate::data_dir::DataDir;
+use crate::replica::replication;
+use crate::resources::data_dir::DataDir;
+use crate::resources::disk_space;
 use crate::settings::NodeConfig;
-use crate::{disk_space, replication};
+use crate::settings::broker::BrokerSettings;
 
 /// Locks the directory, or makes it.
 pub(super) async fn open(

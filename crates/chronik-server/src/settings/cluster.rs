@@ -13,7 +13,7 @@ use chronik_types::NodeId;
 
 use super::node_config::Reader;
 use super::{Endpoint, InvalidSetting};
-use crate::formation::Voter;
+use crate::metadata::formation::Voter;
 
 const VOTERS: &str = "chronik.voters";
 const JOIN: &str = "chronik.join";

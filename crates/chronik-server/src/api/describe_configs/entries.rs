@@ -12,10 +12,10 @@ use chronik_protocol::generated::describe_configs_response::{
 };
 use chronik_types::TopicName;
 
-use crate::broker_settings::{BrokerSettings, Effective, Origin};
-use crate::log_levels::LogLevels;
+use crate::settings::broker::{BrokerSettings, Effective, Origin};
+use crate::settings::topic::effective;
 use crate::settings::{Endpoint, Kind, SETTINGS, parse_endpoints};
-use crate::topic_settings::effective;
+use crate::telemetry::log_levels::LogLevels;
 
 /// What is shown of each configuration, and of what.
 pub(super) struct Entries<'a> {

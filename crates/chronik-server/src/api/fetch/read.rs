@@ -14,12 +14,12 @@ use chronik_protocol::generated::fetch_response::{
 };
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
-use super::session::{FetchKey, Wanted};
 use super::{Context, size};
-use crate::error_code::{may_be_outdated, of_partition, of_read};
-use crate::net::budget::Reservation;
-use crate::partition::{CurrentLeader, Partition, PartitionError, Positions};
-use crate::shared::Shared;
+use crate::broker::Shared;
+use crate::broker::fetch_session::{FetchKey, Wanted};
+use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
+use crate::replica::partition::{CurrentLeader, Partition, PartitionError, Positions};
+use crate::resources::memory_budget::Reservation;
 
 /// What the client limits.
 #[derive(Clone, Copy, Debug)]
@@ -68,16 +68,16 @@ impl From<PartitionError> for Refusal {
 }
 
 /// What the client is told of one partition.
-pub(super) struct PartitionAnswer {
-    pub(super) key: FetchKey,
-    pub(super) data: PartitionData,
+pub(crate) struct PartitionAnswer {
+    pub(crate) key: FetchKey,
+    pub(crate) data: PartitionData,
     /// Its records, if they stay in their file until they are sent; `data` has none then.
-    pub(super) loan: Option<Loan>,
+    pub(crate) loan: Option<Loan>,
 }
 
 impl PartitionAnswer {
     /// Bytes of records.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let read = self.data.records.as_ref().map_or(0, Bytes::len);
         self.loan.as_ref().map_or(read, Loan::len)
     }

@@ -10,7 +10,7 @@ use chronik_types::ErrorCode;
 
 use super::super::{Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
-use crate::changes::names;
+use crate::metadata::change_log::names;
 
 pub(in crate::api) struct DeleteGroups;
 

@@ -12,7 +12,7 @@ use chronik_types::{Offset, PartitionId};
 use serde_json::{Value, json};
 
 use super::GroupCoordinator;
-use crate::metrics::escaped;
+use crate::telemetry::metrics::escaped;
 
 /// Series of lag at most, and as many of groups: an operator's Prometheus pays for each.
 const SERIES_MAX: usize = 10_000;

@@ -15,7 +15,7 @@ use chronik_types::{
 };
 
 use super::*;
-use crate::replication::wire::Held;
+use crate::replica::replication::wire::Held;
 use crate::testing;
 
 const NODE: NodeId = NodeId::new(1);

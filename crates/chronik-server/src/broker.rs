@@ -1,0 +1,466 @@
+//! What every request may use of its node.
+//!
+//! Constructed once, in `node.rs`; nothing in it is filled in later.
+
+pub(crate) mod fetch_session;
+pub(crate) mod producer_ids;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use chronik_controller::{
+    ApiError, ControllerRequest, ControllerResponse, CreateTopics, MetadataImage, TopicImage,
+};
+use chronik_io::Env;
+use chronik_types::{ClusterId, ErrorCode, Incarnation, LogIndex, NodeId, PartitionId, TopicId};
+use tokio::sync::watch;
+
+use crate::api::FetchSessions;
+use crate::broker::producer_ids::ProducerIds;
+use crate::coordinator::GroupCoordinator;
+use crate::metadata::controller_client::ControllerClient;
+use crate::metadata::quorum::{ImageAge, QuorumClient};
+use crate::metadata::read_barrier::CatchUp;
+use crate::peer::Peers;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
+use crate::replica::validator::OpenRoom;
+use crate::resources::cold_read_throttle::OldReads;
+use crate::resources::data_dir::DataDir;
+use crate::resources::disk_space::DiskSpace;
+use crate::resources::memory_budget::Budget;
+use crate::settings::internal_topics::creatable;
+use crate::settings::{Endpoint, NodeConfig};
+use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::log_levels::LogLevels;
+use crate::telemetry::log_once::LastRefused;
+use crate::telemetry::metrics::{Metrics, PartitionCounts};
+
+/// How long a client waits for an election at most, instead of asking again.
+const ELECTION_MAX: Duration = Duration::from_millis(1500);
+
+/// How long a client waits for a node that has just been started.
+const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
+
+/// See the module's documentation.
+pub(crate) struct Shared {
+    pub(crate) env: Env,
+    pub(crate) config: Arc<NodeConfig>,
+    pub(crate) data_dir: Arc<DataDir>,
+    pub(crate) health: Health,
+    pub(crate) log_levels: Arc<dyn LogLevels>,
+    pub(crate) metrics: Metrics,
+    pub(crate) request_budget: Budget,
+    pub(crate) reply_budget: Budget,
+    pub(crate) connection_budget: Budget,
+    /// For batches that must be opened; part of the budget.
+    pub(crate) open_room: OpenRoom,
+    /// What consumers far behind the end of a log may take of the node.
+    pub(crate) old_reads: OldReads,
+    pub(crate) disk_space: Arc<DiskSpace>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) groups: Arc<GroupCoordinator>,
+    pub(crate) controller: ControllerClient,
+    pub(crate) quorum: QuorumClient,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) producer_ids: ProducerIds,
+    /// Topics that clients asked for and that could not be created.
+    pub(crate) topics_refused: LastRefused<String>,
+    pub(crate) fetch_sessions: FetchSessions,
+    /// The image whose effects on this node are in place.
+    pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
+    /// What requests share in [`Shared::catch_up`].
+    pub(crate) catching_up: CatchUp,
+    /// This life of the broker, once it registered.
+    pub(crate) incarnation: watch::Sender<Option<Incarnation>>,
+    /// The life before, if it ended with a clean stop.
+    pub(crate) previous_incarnation: Option<Incarnation>,
+    /// Whether the metadata may have this process.
+    pub(crate) asked_to_register: AtomicBool,
+    /// Partitions whose logs recovery found damaged.
+    pub(crate) damaged: Vec<(TopicId, PartitionId)>,
+    /// Partitions whose newest records a crash may have taken.
+    pub(crate) unsynced: Vec<(TopicId, PartitionId)>,
+    /// What clients are told for each listener.
+    pub(crate) advertised: Vec<Endpoint>,
+    /// What other nodes are told, if there may be any.
+    pub(crate) internal: Option<Endpoint>,
+}
+
+/// A broker as a client sees it through one listener.
+#[derive(Clone, Debug)]
+pub(crate) struct BrokerView {
+    pub(crate) node: NodeId,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) rack: Option<String>,
+    pub(crate) is_fenced: bool,
+}
+
+impl Shared {
+    /// The newest image whose effects are in place here.
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+        self.image.borrow().clone()
+    }
+
+    /// The cluster this node belongs to; `None` before it is formed.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        *self.data_dir.cluster_id().borrow()
+    }
+
+    /// This life of the broker, once it registered.
+    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+        *self.incarnation.borrow()
+    }
+
+    /// A partition that this node holds. For one that lies elsewhere the error says who leads it.
+    pub(crate) fn partition(
+        &self,
+        topic: TopicId,
+        partition: PartitionId,
+    ) -> Result<Arc<Partition>, PartitionError> {
+        match self.replicas.get(topic, partition) {
+            Err(PartitionError::Unknown) => {}
+            known => return known,
+        }
+        let image = self.image();
+        let topic = image.topic_by_id(topic);
+        let told = topic.and_then(|topic| topic.partition(partition));
+        let told = told.ok_or(PartitionError::Unknown)?;
+        Err(PartitionError::NotLeader(CurrentLeader::of(told)))
+    }
+
+    /// Returns once this node's image has reached `index` and its effects are in place.
+    pub(crate) async fn published(&self, index: LogIndex) {
+        let mut image = self.image.clone();
+        let reached = image
+            .wait_for(|image| image.applied() >= Some(index))
+            .await
+            .is_ok();
+        if !reached {
+            // The publisher is gone: the node is ending.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// For a request that was refused by what this node knows: returns once everything is in place that is
+    /// committed by now, or when that takes too long. The client may have heard of a new topic or leader
+    /// from a node that was faster. Where there is no news it costs a question to the leader of the metadata
+    /// log, and nothing where none is known. Whether this node knows that it has everything.
+    pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
+        let node = Arc::clone(self);
+        // In a task of its own: others wait for it too, and a connection that writes leaves its next request
+        // alone meanwhile.
+        let caught_up = tokio::spawn(async move {
+            let ask = async {
+                let Some(last) = node.quorum.last_committed().await else {
+                    return false;
+                };
+                node.published(last).await;
+                true
+            };
+            node.catching_up.join(ask).await
+        });
+        // Whatever became of it, the request is answered by what is known then.
+        caught_up.await.unwrap_or(false)
+    }
+
+    /// Whether this node knows what there is, now or soon. Until the cluster has taken its directory
+    /// in, its image is none or an old one, and topics that it lacks may well exist.
+    pub(crate) async fn knows_its_cluster(&self) -> bool {
+        let (me, own) = (self.config.node_id, self.data_dir.directory_id);
+        let mut images = self.image.clone();
+        let known = images.wait_for(|image| {
+            let registered = image.broker(me);
+            registered.is_some_and(|registered| registered.directory_id == own)
+        });
+        let known = tokio::time::timeout(FIRST_IMAGE_MAX, known).await;
+        matches!(known, Ok(Ok(_)))
+    }
+
+    /// Waits for elections in the topics asked for, where the leader's node has just gone: a client
+    /// that is told its name now asks again only when it has tried it for a while.
+    pub(crate) async fn elections(&self, is_asked: impl Fn(&TopicImage) -> bool) {
+        let clock = &self.env.clock;
+        let mut images = self.image.clone();
+        let deadline = clock.now() + ELECTION_MAX;
+        loop {
+            let gone = self.peers.just_gone();
+            if gone.is_empty() {
+                return;
+            }
+            let image = Arc::clone(&images.borrow_and_update());
+            let mut asked = image.topics().filter(|topic| is_asked(topic));
+            let is_led_by_gone = asked.any(|topic| {
+                let mut leaders = topic.partitions().filter_map(|(_, state)| state.leader);
+                leaders.any(|leader| gone.contains(&leader))
+            });
+            if !is_led_by_gone {
+                return;
+            }
+            tokio::select! {
+                changed = images.changed() => if changed.is_err() { return },
+                () = clock.sleep_until(deadline) => return,
+            }
+        }
+    }
+
+    /// Submits a change of metadata and waits until it is in place here, so that the client
+    /// reads its own write.
+    pub(crate) async fn submit(
+        &self,
+        request: ControllerRequest,
+        timeout_ms: i32,
+    ) -> Result<ControllerResponse, ApiError> {
+        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        let done = async {
+            // A client that is early waits for the start rather than for its own next attempt.
+            self.health.reached(Stage::Ready).await;
+            let (index, response) = self.controller.submit(request).await?;
+            self.published(index).await;
+            Ok(response)
+        };
+        match tokio::time::timeout(timeout, done).await {
+            Ok(result) => result.map_err(
+                |error: crate::metadata::controller_error::ControllerError| {
+                    ApiError::bare(error.code())
+                },
+            ),
+            Err(_) => Err(ApiError::bare(ErrorCode::RequestTimedOut)),
+        }
+    }
+
+    /// Creates topics that a client named and that are not there. It sees of a failure only that a topic
+    /// is still not there: the log says why.
+    pub(crate) async fn auto_create(&self, names: &[&str]) {
+        const TIMEOUT_MS: i32 = 5_000;
+        /// Of one request.
+        const LINES_MAX: usize = 10;
+        let topics = names.iter().map(|name| creatable(name, &self.config));
+        let request = ControllerRequest::CreateTopics(CreateTopics {
+            topics: topics.collect(),
+            validate_only: false,
+        });
+        let results = match self.submit(request, TIMEOUT_MS).await {
+            Ok(ControllerResponse::CreateTopics(results)) => results,
+            Ok(_) => unreachable!("the controller answers what was asked"),
+            Err(error) => {
+                tracing::warn!(event = "auto_create_failed", %error, "topics were not created");
+                return;
+            }
+        };
+        let refused = results.into_iter().filter_map(|(topic, result)| {
+            // Another client may have been faster.
+            let error = result.err()?;
+            (error.code != ErrorCode::TopicAlreadyExists).then_some((topic, error))
+        });
+        for (topic, error) in refused.take(LINES_MAX) {
+            let last = &self.topics_refused;
+            if last.is_news(topic.clone(), error.to_string()) {
+                tracing::warn!(event = "auto_create_failed", %topic, %error, "a topic was not created");
+            }
+        }
+    }
+
+    /// The brokers with their addresses of a listener, by id.
+    pub(crate) fn brokers(&self, image: &MetadataImage, listener: &str) -> Vec<BrokerView> {
+        let brokers = image.brokers();
+        brokers
+            .filter_map(|broker| self.broker(image, broker.node, listener))
+            .collect()
+    }
+
+    /// One broker's address of a listener. Where this node itself is now, it may still have to register.
+    pub(crate) fn broker(
+        &self,
+        image: &MetadataImage,
+        node: NodeId,
+        listener: &str,
+    ) -> Option<BrokerView> {
+        let broker = image.broker(node)?;
+        let (host, port) = if node == self.config.node_id {
+            let own = self.advertised.iter().find(|own| own.name == listener)?;
+            (&own.host, own.port)
+        } else {
+            let address = broker.listener(listener)?;
+            (&address.host, address.port)
+        };
+        Some(BrokerView {
+            node,
+            host: host.clone(),
+            port,
+            rack: broker.rack.clone(),
+            is_fenced: !broker.is_active(),
+        })
+    }
+
+    /// The broker that clients are told to send changes to: the controller, so that all nodes say the
+    /// same. Any other live one forwards, and stands in while nobody leads.
+    pub(crate) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
+        let leader = self.controller.current_leader();
+        let leader = leader.filter(|node| image.is_active(*node));
+        leader.or_else(|| image.brokers().find(|b| b.is_active()).map(|b| b.node))
+    }
+
+    /// The data directory for people.
+    pub(crate) fn data_dir_text(&self) -> String {
+        self.data_dir.path.display().to_string()
+    }
+
+    /// How current the image is that clients are answered from.
+    pub(crate) fn image_age(&self) -> ImageAge {
+        self.quorum.age_of(&self.image())
+    }
+
+    /// The page of `/metrics`.
+    pub(crate) async fn render_metrics(&self) -> String {
+        let groups = self.groups.metrics(&self.image()).await;
+        let logs = self.replicas.logs().stats();
+        let partitions = self.replicas.all();
+        let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
+        for partition in &partitions {
+            let (topic, _) = partition.key();
+            *sizes.entry(topic).or_default() += partition.log.size_bytes();
+        }
+        let log_bytes: u64 = sizes.values().sum();
+        let topics = self.replicas.traffic().metrics(&sizes);
+        let number = |n: usize| n as u64;
+        let available = self.disk_space.latest().map_or(0, |space| space.available);
+        let counts = PartitionCounts::of(&self.image(), self.config.node_id);
+        let is_controller = self.quorum.is_led_here();
+        self.metrics.render(
+            &[
+                (
+                    "partitions",
+                    "Partitions on this node",
+                    number(partitions.len()),
+                ),
+                (
+                    "partitions_led",
+                    "Partitions that this node leads",
+                    counts.led,
+                ),
+                (
+                    "partitions_under_replicated",
+                    "Partitions led here that miss replicas in sync",
+                    counts.under_replicated,
+                ),
+                (
+                    "partitions_under_min_isr",
+                    "Partitions led here that refuse writes with acks=all",
+                    counts.under_min_isr,
+                ),
+                (
+                    "partitions_offline",
+                    "Partitions of the cluster that nobody leads; 0 where the controller is not",
+                    if is_controller { counts.offline } else { 0 },
+                ),
+                (
+                    "active_controller",
+                    "Whether this node decides about metadata",
+                    u64::from(is_controller),
+                ),
+                ("log_size_bytes", "Bytes of all partition logs", log_bytes),
+                (
+                    "disk_available_bytes",
+                    "Bytes free on the data directory's filesystem",
+                    available,
+                ),
+                (
+                    "memory_budget_bytes",
+                    "Bytes that may be held for requests",
+                    number(self.request_budget.total()),
+                ),
+                (
+                    "memory_budget_used_bytes",
+                    "Bytes held for requests",
+                    number(self.request_budget.used()),
+                ),
+                (
+                    "fetch_sessions",
+                    "Open fetch sessions",
+                    number(self.fetch_sessions.count()),
+                ),
+                (
+                    "reply_budget_used_bytes",
+                    "Bytes held for replies",
+                    number(self.reply_budget.used()),
+                ),
+                (
+                    "journal_windows",
+                    "Commits of the journal since the start, each with one sync",
+                    logs.windows,
+                ),
+                (
+                    "journal_records",
+                    "Operations in the journal since the start",
+                    logs.records,
+                ),
+                (
+                    "journal_written_bytes",
+                    "Bytes written to the journal since the start",
+                    logs.journal_bytes,
+                ),
+                (
+                    "journal_waits",
+                    "Times the journal waited for a checkpoint",
+                    logs.journal_waits,
+                ),
+                (
+                    "checkpoints",
+                    "Checkpoints since the start",
+                    logs.checkpoints,
+                ),
+                (
+                    "checkpoint_lag_bytes",
+                    "Journaled bytes since the last checkpoint began",
+                    logs.checkpoint_lag_bytes,
+                ),
+                (
+                    "journal_files_bytes",
+                    "Bytes of all journal files",
+                    logs.journal_files_bytes,
+                ),
+                (
+                    "cleaner_runs",
+                    "Compactions of a partition since the start",
+                    logs.cleaner_runs,
+                ),
+                (
+                    "cleaner_read_bytes",
+                    "Bytes that compaction read since the start",
+                    logs.cleaner_read_bytes,
+                ),
+                (
+                    "cleaner_written_bytes",
+                    "Bytes that compaction wrote since the start",
+                    logs.cleaner_written_bytes,
+                ),
+                (
+                    "cleaner_records_dropped",
+                    "Records that compaction dropped since the start",
+                    logs.cleaner_records_dropped,
+                ),
+                (
+                    "cleaner_last_run_milliseconds",
+                    "Time that the last compaction of a partition took",
+                    logs.cleaner_last_ms,
+                ),
+                (
+                    "cleaner_dirty_percent_max",
+                    "Dirty part of the dirtiest compacted partition",
+                    logs.cleaner_dirty_percent_max,
+                ),
+                (
+                    "cleaner_uncleanable_partitions",
+                    "Partitions that are not compacted because a segment is damaged",
+                    number(logs.cleaner_uncleanable.len()),
+                ),
+            ],
+            &logs,
+            &(topics + &groups + &self.image_age().metrics()),
+        )
+    }
+}

@@ -1,0 +1,7 @@
+//! The three ways into a node: Kafka clients, other nodes, and HTTP. Accept loops and dispatch.
+//!
+//! Absent: any decision about data.
+
+pub(crate) mod http;
+pub(crate) mod kafka;
+pub(crate) mod peer;

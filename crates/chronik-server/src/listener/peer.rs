@@ -1,0 +1,356 @@
+//! The listener for other nodes: nothing is read from who has not proven to belong here.
+//!
+//! Messages of the metadata log are answered in the order in which they came; those of the control
+//! class as they finish, at most [`IN_FLIGHT`] at a time, so that what waits for a decision holds
+//! up nothing else; what is still asked when a connection ends is given up. Copies of partitions are
+//! a conversation of their own (`replication/copies`).
+//! Absent: a memory budget; what may connect here knows the cluster's secret.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::Reader;
+use chronik_io::net::{OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream};
+use chronik_io::{Rng, task};
+use chronik_raft::{Member, RaftNode};
+use chronik_types::{ClusterId, Incarnation};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::controller_client;
+use crate::metadata::controller_runtime::ControllerQueue;
+use crate::metadata::formation::Formation;
+use crate::metadata::membership;
+use crate::metadata::quorum;
+use crate::peer::connection_limits::{Nodes, Stranger, Strangers};
+use crate::peer::frame::{self, Reply, Request};
+use crate::peer::handshake::{self, HelloError};
+use crate::peer::{Class, Identity, Key, Peers, Secret};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::follower_session;
+use crate::telemetry::log_once::LastRefused;
+
+/// Requests of a control connection that may be unanswered.
+const IN_FLIGHT: usize = 256;
+/// Connections that have proven nothing yet: strangers take no place of a node's.
+const UNPROVEN_MAX: usize = 64;
+/// Connections of nodes.
+const CONNECTIONS_MAX: usize = 1024;
+
+/// What other nodes are served with.
+#[derive(Clone)]
+pub(crate) struct Services {
+    pub(crate) member: Member,
+    pub(crate) cluster_id: watch::Receiver<Option<ClusterId>>,
+    pub(crate) secret: Secret,
+    pub(crate) rng: Rng,
+    pub(crate) raft: RaftNode,
+    pub(crate) controller: ControllerQueue,
+    pub(crate) formation: Formation,
+    pub(crate) sessions: Arc<BrokerSessions>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) peers: Arc<Peers>,
+}
+
+impl Services {
+    fn identity(&self) -> Identity {
+        Identity {
+            member: self.member,
+            cluster_id: *self.cluster_id.borrow(),
+        }
+    }
+}
+
+/// Accepts for ever. Its connections end with it.
+pub(crate) async fn accept(services: Services, listener: TcpListener) {
+    let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (strangers, nodes) = (Strangers::default(), Arc::<Nodes>::default());
+    let (_running, ended) = watch::channel(());
+    let told = Arc::<LastRefused<IpAddr>>::default();
+    loop {
+        let permit = Arc::clone(&unproven).acquire_owned().await;
+        let permit = permit.expect("nobody closes it");
+        let (socket, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(event = "accept_failed", listener = "internal", %error, "cannot accept");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        // A socket for both families has IPv4 addresses inside those of IPv6.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        let Some(stranger) = strangers.admit(peer.ip()) else {
+            // Whoever is a node comes again. Not a line for each: there may be many.
+            continue;
+        };
+        let (services, room, mut ended) = (services.clone(), Arc::clone(&room), ended.clone());
+        let (nodes, told) = (Arc::clone(&nodes), Arc::clone(&told));
+        let connection = async move {
+            let served = tokio::select! {
+                served = serve(&services, socket, (permit, stranger), &room, &nodes) => served,
+                _ = ended.changed() => return,
+            };
+            match served {
+                Ok(()) | Err(HelloError::Io(_)) => {}
+                Err(error) if told.is_news(peer.ip(), error.to_string()) => {
+                    tracing::warn!(event = "stranger_refused", %peer, %error, "a connection from no node of this cluster");
+                }
+                Err(_) => {}
+            }
+        };
+        task::spawn_isolated(connection, move || {
+            tracing::error!(event = "connection_panicked", %peer, "a node's message made its connection panic");
+        });
+    }
+}
+
+async fn serve(
+    services: &Services,
+    mut socket: TcpStream,
+    unproven: (OwnedSemaphorePermit, Stranger),
+    room: &Semaphore,
+    nodes: &Nodes,
+) -> Result<(), HelloError> {
+    let _ = socket.set_nodelay(true);
+    let me = services.identity();
+    let (peer, class) =
+        handshake::welcome(&mut socket, me, &services.secret, &services.rng).await?;
+    drop(unproven);
+    let full = || HelloError::Refused("too many connections of nodes".to_owned());
+    let _place = room.try_acquire().map_err(|_| full())?;
+    let replaced = nodes.admit(peer.member, class);
+    tracing::debug!(event = "node_connected", node = %peer.member.node_id, ?class, "a node connected");
+    services.peers.note_begun(peer.member.node_id);
+    let (reader, writer) = socket.into_split();
+    let (answers, outbox) = mpsc::channel(IN_FLIGHT);
+    let ended = tokio::select! {
+        ended = read(services, peer, class, reader, answers) => ended,
+        ended = write(writer, outbox) => ended,
+        // The node has newer ones: it is not gone.
+        _ = replaced => return Ok(()),
+    };
+    services.peers.note_ended(peer.member.node_id);
+    if class == Class::Heartbeat {
+        let raft = services.raft.clone();
+        tokio::spawn(async move { raft.leader_lost(peer.member).await });
+    }
+    if class == Class::Control && services.raft.leadership().borrow().is_local {
+        services.sessions.suspect(peer.member.node_id);
+    }
+    ended.map_err(HelloError::from)
+}
+
+async fn write(mut writer: OwnedWriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
+    while let Some(answer) = outbox.recv().await {
+        frame::write_answer(&mut writer, &answer).await?;
+    }
+    Ok(())
+}
+
+async fn read(
+    services: &Services,
+    peer: Identity,
+    class: Class,
+    mut reader: OwnedReadHalf,
+    answers: mpsc::Sender<Reply>,
+) -> io::Result<()> {
+    if class == Class::Copies {
+        return copy(services, peer, reader, answers).await;
+    }
+    let room = Arc::new(Semaphore::new(IN_FLIGHT));
+    loop {
+        let request = frame::read_request(&mut reader).await?;
+        let correlation = request.correlation;
+        if class == Class::Control {
+            let permit = Arc::clone(&room).acquire_owned().await;
+            let (services, answers) = (services.clone(), answers.clone());
+            task::spawn_isolated(
+                async move {
+                    let asked = control(&services, peer, request);
+                    let Some(result) = while_connected(&answers, asked).await else {
+                        return;
+                    };
+                    // The connection may have ended meanwhile.
+                    let _ = answers
+                        .send(Reply {
+                            correlation,
+                            result: result.map(|body| vec![body]),
+                        })
+                        .await;
+                    drop(permit);
+                },
+                || {
+                    tracing::error!(
+                        event = "request_panicked",
+                        "a node's request made its task panic"
+                    )
+                },
+            );
+            continue;
+        }
+        let result = metadata(services, request).await;
+        if answers
+            .send(Reply {
+                correlation,
+                result: result.map(|body| vec![body]),
+            })
+            .await
+            .is_err()
+        {
+            return Ok(());
+        }
+    }
+}
+
+/// Waits for an answer as long as there is somebody to have it.
+async fn while_connected<T>(
+    answers: &mpsc::Sender<Reply>,
+    answer: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        answer = answer => Some(answer),
+        () = answers.closed() => None,
+    }
+}
+
+/// Serves a node that copies partitions from here.
+async fn copy(
+    services: &Services,
+    peer: Identity,
+    mut reader: OwnedReadHalf,
+    answers: mpsc::Sender<Reply>,
+) -> io::Result<()> {
+    let (requests, inbox) = mpsc::channel(1);
+    let (parts, mut outbox) = mpsc::channel(1);
+    let receive = async {
+        loop {
+            let request = frame::read_request(&mut reader).await?;
+            if Key::from_code(request.key) != Some(Key::Copy) {
+                let what = unexpected(&request);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            }
+            if requests
+                .send((request.correlation, request.body))
+                .await
+                .is_err()
+            {
+                return Ok(());
+            }
+        }
+    };
+    let send = async {
+        while let Some((correlation, parts)) = outbox.recv().await {
+            let result = Ok(parts);
+            if answers
+                .send(Reply {
+                    correlation,
+                    result,
+                })
+                .await
+                .is_err()
+            {
+                break;
+            }
+        }
+        Ok(())
+    };
+    let replicas = Arc::clone(&services.replicas);
+    let serve = async {
+        let served = follower_session::serve(replicas, peer.member.node_id, inbox, parts).await;
+        served.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    };
+    tokio::select! {
+        ended = receive => ended,
+        ended = serve => ended,
+        ended = send => ended,
+    }
+}
+
+async fn metadata(services: &Services, request: Request) -> Result<Bytes, String> {
+    let Some(Key::Raft(kind)) = Key::from_code(request.key) else {
+        return Err(unexpected(&request));
+    };
+    if services.cluster_id.borrow().is_none() {
+        return Err("this node is in no cluster yet".to_owned());
+    }
+    let answered = services.raft.handle_rpc(kind, request.body).await;
+    answered.map_err(|error| error.to_string())
+}
+
+async fn control(services: &Services, peer: Identity, request: Request) -> Result<Bytes, String> {
+    let body = &request.body[..];
+    let ours = *services.cluster_id.borrow();
+    let is_other = peer.cluster_id.is_some() && peer.cluster_id != ours;
+    match Key::from_code(request.key) {
+        Some(Key::Introduce) => {
+            let answered = services.formation.answer_introduction(body);
+            answered.map_err(|error| error.to_string())
+        }
+        Some(Key::Form) => {
+            // What is accepted is accepted whole, whether anybody still waits for it or not.
+            let (formation, body) = (services.formation.clone(), request.body.clone());
+            let accepted = tokio::spawn(async move { formation.answer_form(&body).await });
+            accepted.await.map_err(|error| error.to_string())?
+        }
+        // Two clusters may have the same secret, and an address may have changed hands.
+        Some(_) if is_other => Err("this node belongs to another cluster".to_owned()),
+        Some(Key::Submit) => {
+            let answered = controller_client::answer(&services.controller, body).await;
+            answered.map_err(|error| error.to_string())
+        }
+        Some(Key::Heartbeat) => {
+            let mut reader = Reader::new(body);
+            let incarnation = reader.u64().map_err(|error| error.to_string())?;
+            if !services.raft.leadership().borrow().is_local {
+                return Err("this node is not the controller".to_owned());
+            }
+            let now = services.replicas.replication().clock.now();
+            let node = peer.member.node_id;
+            let incarnation = Incarnation::new(incarnation);
+            services.sessions.heard(node, incarnation, now);
+            let image = services.raft.image().borrow().clone();
+            Ok(match membership::is_replaced(&image, node, incarnation) {
+                true => controller_client::REPLACED,
+                false => Bytes::new(),
+            })
+        }
+        Some(Key::Join) => {
+            let joined = membership::answer_join(&services.raft, &services.peers, body);
+            joined.await
+        }
+        Some(Key::DescribeQuorum) => quorum::answer(&services.raft, &services.peers),
+        Some(Key::Raft(_) | Key::Copy) | None => Err(unexpected(&request)),
+    }
+}
+
+fn unexpected(request: &Request) -> String {
+    format!("message {} does not belong on this connection", request.key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_is_asked_is_given_up_when_its_connection_ends() {
+        let (answers, outbox) = mpsc::channel(1);
+        assert_eq!(while_connected(&answers, async { 1 }).await, Some(1));
+        let (working, stopped) = tokio::sync::oneshot::channel::<()>();
+        let asked = async {
+            let _working = working;
+            std::future::pending::<()>().await;
+        };
+        let (answer, stopped, ()) = tokio::join!(
+            while_connected(&answers, asked),
+            async { stopped.await.is_err() },
+            async { drop(outbox) },
+        );
+        assert!(answer.is_none() && stopped);
+    }
+}

@@ -1,0 +1,15 @@
+//! The controller and its quorum: forming a cluster, membership, broker sessions, and requests to
+//! the active controller.
+//!
+//! Absent: partitions and their logs.
+
+pub(crate) mod broker_sessions;
+pub(crate) mod change_log;
+pub(crate) mod controller_client;
+pub(crate) mod controller_error;
+pub(crate) mod controller_runtime;
+pub(crate) mod duplicate_node_id;
+pub(crate) mod formation;
+pub(crate) mod membership;
+pub(crate) mod quorum;
+pub(crate) mod read_barrier;

@@ -1,0 +1,246 @@
+//! The one way to change metadata: `submit(request).await`, on any node.
+//!
+//! Answered when the entry is applied where the controller is; the index in the answer lets the
+//! caller wait until its own image has it. A node that does not lead hands the request to the one
+//! that does. Nothing is sent twice unless it is certain that it was not decided.
+//!
+//! ```text
+//! answer of another node: 0, index u64, response | 1, leader (option i32) | 2 too large | 3 stopping
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_controller::{ControllerRequest, ControllerResponse};
+use chronik_raft::{Leadership, RaftNode};
+use chronik_types::{Incarnation, Instant, LogIndex, NodeId};
+use tokio::sync::watch;
+
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::controller_error::ControllerError;
+use crate::metadata::controller_runtime::{ControllerQueue, submit};
+use crate::peer::{Class, Key, Peers};
+
+/// How often a request follows a leadership that moves.
+const HOPS_MAX: usize = 3;
+
+/// How long the controller may take to hear a heartbeat: it needs neither a decision nor the disk.
+const HEARTBEAT_MAX: Duration = Duration::from_secs(2);
+/// The answer to a broker whose node has registered again since, when it reports or asks to be taken in
+/// again. Another report is answered with nothing.
+pub(crate) const REPLACED: Bytes = Bytes::from_static(&[1]);
+
+/// What became of a heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Heard {
+    Yes,
+    /// Nobody has answered.
+    No,
+    /// Another process is this node now.
+    Replaced,
+}
+
+type Answer = Result<(LogIndex, ControllerResponse), ControllerError>;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ControllerClient {
+    here: ControllerQueue,
+    raft: RaftNode,
+    peers: Arc<Peers>,
+    sessions: Arc<BrokerSessions>,
+}
+
+impl ControllerClient {
+    pub(crate) const fn new(
+        here: ControllerQueue,
+        raft: RaftNode,
+        peers: Arc<Peers>,
+        sessions: Arc<BrokerSessions>,
+    ) -> Self {
+        Self {
+            here,
+            raft,
+            peers,
+            sessions,
+        }
+    }
+
+    /// Submits a change and waits for the answer of the controller, with the index of the entry
+    /// that carries it. While nobody leads it waits; callers have their own limits.
+    pub(crate) async fn submit(&self, request: ControllerRequest) -> Answer {
+        let mut answer = submit(&self.here, request.clone()).await;
+        for _ in 0..HOPS_MAX {
+            let Err(ControllerError::NotController {
+                leader: Some(leader),
+            }) = answer
+            else {
+                break;
+            };
+            answer = match self.address_of(leader) {
+                Some(address) => self.forward(leader, &address, &request).await,
+                None => submit(&self.here, request.clone()).await,
+            };
+        }
+        answer
+    }
+
+    /// Who leads the metadata log, and every change of that.
+    pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.raft.leadership()
+    }
+
+    /// Who leads the metadata log, as far as this node has heard.
+    pub(crate) fn current_leader(&self) -> Option<NodeId> {
+        let leader = self.raft.leadership().borrow().leader;
+        leader.map(|member| member.node_id)
+    }
+
+    /// Who leads the metadata log, as soon as somebody does.
+    pub(crate) async fn leader(&self) -> NodeId {
+        let mut leadership = self.raft.leadership();
+        let led = leadership.wait_for(|now| now.leader.is_some()).await;
+        match led.ok().and_then(|now| now.leader) {
+            Some(leader) => leader.node_id,
+            // Raft has ended, and the node with it.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Where another member of the quorum listens for nodes.
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        if node == self.raft.member().node_id {
+            return None;
+        }
+        if let Some(registered) = self.peers.address(node) {
+            return Some(registered);
+        }
+        let members = self.raft.metrics().members;
+        let member = members.into_iter().find(|m| m.member.node_id == node)?;
+        Some(member.address.0)
+    }
+
+    async fn forward(&self, leader: NodeId, address: &str, request: &ControllerRequest) -> Answer {
+        let body = Bytes::from(request.encode());
+        let unknown = ControllerError::NotController { leader: None };
+        let call = self
+            .peers
+            .call(leader, address, Class::Control, Key::Submit, body);
+        let mut leadership = self.raft.leadership();
+        let replaced = leadership.wait_for(|now| now.leader.is_some_and(|m| m.node_id != leader));
+        let answered = tokio::select! {
+            answered = call => answered,
+            // A machine that is gone says nothing. What it decided is not known.
+            _ = replaced => return Err(unknown),
+        };
+        match answered {
+            Ok(answer) => decode(&answer).unwrap_or_else(|error| {
+                tracing::error!(event = "controller_answer_unreadable", node = %leader, %error, "another node's answer cannot be read");
+                Err(unknown)
+            }),
+            Err(error) => {
+                tracing::debug!(event = "controller_unreachable", node = %leader, %error, "the controller does not answer");
+                Err(unknown)
+            }
+        }
+    }
+}
+
+impl ControllerClient {
+    /// Tells the controller that this broker is there. Whether it has heard it.
+    pub(crate) async fn heartbeat(&self, incarnation: Incarnation, now: Instant) -> Heard {
+        let leadership = *self.raft.leadership().borrow();
+        let Some(leader) = leadership.leader.map(|member| member.node_id) else {
+            return Heard::No;
+        };
+        if leadership.is_local {
+            let me = self.raft.member().node_id;
+            self.sessions.heard(me, incarnation, now);
+            return Heard::Yes;
+        }
+        let Some(address) = self.address_of(leader) else {
+            return Heard::No;
+        };
+        let body = Bytes::copy_from_slice(&incarnation.get().to_be_bytes());
+        let (class, key) = (Class::Control, Key::Heartbeat);
+        let call = self.peers.call(leader, &address, class, key, body);
+        match tokio::time::timeout(HEARTBEAT_MAX, call).await {
+            Ok(Ok(answer)) if answer == REPLACED => Heard::Replaced,
+            Ok(Ok(_)) => Heard::Yes,
+            Ok(Err(_)) => Heard::No,
+            Err(_) => {
+                // What else was asked there would wait for nothing either.
+                self.peers.hang_up(leader, class);
+                Heard::No
+            }
+        }
+    }
+}
+
+/// Answers a request that another node handed on. It is not handed on again.
+pub(crate) async fn answer(queue: &ControllerQueue, body: &[u8]) -> Result<Bytes, DecodeError> {
+    let request = ControllerRequest::decode(body)?;
+    Ok(encode(&submit(queue, request).await))
+}
+
+fn encode(answer: &Answer) -> Bytes {
+    let mut w = Writer::default();
+    match answer {
+        Ok((index, response)) => {
+            w.u8(0);
+            w.u64(index.get());
+            w.bytes.extend(response.encode());
+        }
+        Err(ControllerError::NotController { leader }) => {
+            w.u8(1);
+            w.option(*leader, Writer::node);
+        }
+        Err(ControllerError::TooLarge) => w.u8(2),
+        Err(ControllerError::Stopping) => w.u8(3),
+    }
+    w.bytes.into()
+}
+
+fn decode(body: &[u8]) -> Result<Answer, DecodeError> {
+    let mut r = Reader::new(body);
+    Ok(match r.u8()? {
+        0 => {
+            let index = LogIndex::new(r.u64()?);
+            Ok((index, ControllerResponse::decode(r.rest())?))
+        }
+        1 => Err(ControllerError::NotController {
+            leader: r.option(Reader::node)?,
+        }),
+        2 => Err(ControllerError::TooLarge),
+        3 => Err(ControllerError::Stopping),
+        _ => {
+            return Err(DecodeError::Invalid {
+                what: "an answer of the controller",
+            });
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_come_back_as_they_were() {
+        let answers: [Answer; 5] = [
+            Ok((LogIndex::new(7), ControllerResponse::CreateCluster(Ok(())))),
+            Err(ControllerError::NotController { leader: None }),
+            Err(ControllerError::NotController {
+                leader: Some(NodeId::new(3)),
+            }),
+            Err(ControllerError::TooLarge),
+            Err(ControllerError::Stopping),
+        ];
+        for answer in answers {
+            assert_eq!(decode(&encode(&answer)).unwrap(), answer);
+        }
+        assert!(decode(&[9]).is_err());
+    }
+}

@@ -1,0 +1,464 @@
+//! The controller's task: on the leader of the metadata log, one decision batch at a time.
+//!
+//! ```text
+//! leadership in a term ─► barrier applied ─► [ take all queued ─► decide on scratch ─► propose
+//!        ▲                                      ─► applied ─► answer ] … ─► lost: NOT_CONTROLLER
+//!        └───────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! Keeps I15: it starts deciding when the image has applied a barrier that it wrote itself in this
+//! term, each batch names the decision it was computed on, and after any rejection the task starts
+//! anew with a new barrier. Answers without records wait for the batch too, or for a read barrier:
+//! they may rest on a record that is not committed yet.
+//! Brokers whose session is over are fenced from here: by a decision like any other, made on the
+//! state that the table of sessions was compared with.
+//! Absent: what is decided (`chronik-controller`), and waiting for this node's own image.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    Controller, ControllerRequest, ControllerResponse, DecisionBatch, MetadataEntry, MetadataImage,
+    Random, UpdateBrokerStatus, WantedStatus,
+};
+use chronik_io::{Clock, Env, Rng, task};
+use chronik_raft::{Leadership, ProposeError, RaftNode};
+use chronik_types::{Incarnation, Instant, LogIndex, NodeId};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::change_log::Changes;
+use crate::metadata::controller_error::ControllerError;
+
+/// Requests that may wait for the controller's task.
+const QUEUE: usize = 1024;
+
+/// How long after a refused barrier the next one is tried, if this node still leads then.
+const BARRIER_RETRY: Duration = Duration::from_millis(20);
+
+/// A request with where its answer goes.
+pub(crate) struct Submission {
+    pub(crate) request: ControllerRequest,
+    pub(crate) reply: oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerError>>,
+}
+
+/// The way to the controller's task.
+pub(crate) type ControllerQueue = mpsc::Sender<Submission>;
+
+/// Submits to this node's task and waits for its answer, with the index of the entry that carries it.
+pub(crate) async fn submit(
+    queue: &ControllerQueue,
+    request: ControllerRequest,
+) -> Result<(LogIndex, ControllerResponse), ControllerError> {
+    let (reply, answer) = oneshot::channel();
+    queue
+        .send(Submission { request, reply })
+        .await
+        .map_err(|_| ControllerError::Stopping)?;
+    answer.await.map_err(|_| ControllerError::Stopping)?
+}
+
+/// Starts the task; it runs for ever and decides while this node leads.
+pub(crate) fn start(
+    env: &Env,
+    raft: &RaftNode,
+    controller: Controller,
+    sessions: Arc<BrokerSessions>,
+) -> ControllerQueue {
+    let (queue, submissions) = mpsc::channel(QUEUE);
+    let runtime = Runtime {
+        raft: raft.clone(),
+        leadership: raft.leadership(),
+        controller,
+        random: Entropy(env.rng.clone()),
+        clock: env.clock.clone(),
+        sessions,
+        submissions,
+        attempts: Attempts::default(),
+    };
+    task::spawn_owner(&env.exit, "controller", runtime.run());
+    queue
+}
+
+struct Runtime {
+    raft: RaftNode,
+    leadership: watch::Receiver<Leadership>,
+    controller: Controller,
+    random: Entropy,
+    clock: Clock,
+    sessions: Arc<BrokerSessions>,
+    submissions: mpsc::Receiver<Submission>,
+    attempts: Attempts,
+}
+
+struct Entropy(Rng);
+
+impl Random for Entropy {
+    fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+}
+
+/// The newest AlterPartition of each broker.
+#[derive(Default)]
+struct Attempts(BTreeMap<NodeId, (Incarnation, u64)>);
+
+impl Attempts {
+    /// Whether a later proposal of the same leader has been decided already.
+    fn is_overtaken(&mut self, request: &ControllerRequest) -> bool {
+        let ControllerRequest::AlterPartition(request) = request else {
+            return false;
+        };
+        let this = (request.incarnation, request.attempt);
+        let newest = self.0.entry(request.node).or_insert(this);
+        let is_overtaken = this < *newest;
+        *newest = this.max(*newest);
+        is_overtaken
+    }
+}
+
+/// The task's work in one term is over.
+struct TermEnded;
+
+impl Runtime {
+    async fn run(mut self) {
+        while let Some(term) = self.leadership_won().await {
+            // Whatever ends a term, the next begins with a barrier of its own.
+            let TermEnded = self.lead(term).await;
+        }
+    }
+
+    /// Waits until this node leads. What is submitted meanwhile waits too, for as long as its
+    /// submitter does, until it is known that another node leads. `None` when the node ends.
+    async fn leadership_won(&mut self) -> Option<u64> {
+        loop {
+            let leadership = *self.leadership.borrow_and_update();
+            if leadership.is_local {
+                return Some(leadership.term);
+            }
+            tokio::select! {
+                changed = self.leadership.changed() => changed.ok()?,
+                submission = self.submissions.recv(), if leadership.leader.is_some() => {
+                    let leader = leadership.leader.map(|member| member.node_id);
+                    refuse(submission?, leader);
+                }
+            }
+        }
+    }
+
+    async fn lead(&mut self, term: u64) -> TermEnded {
+        let Ok(barrier) = self.raft.propose(term, MetadataEntry::barrier()).await else {
+            // Leadership may have gone without our having heard of it; or it is being handed over.
+            tokio::time::sleep(BARRIER_RETRY).await;
+            return TermEnded;
+        };
+        tracing::info!(event = "controller_active", term, index = %barrier.index, "this node is the active controller");
+        let mut image = barrier.image;
+        let before = self.raft.last_other_leader();
+        let before = before.map(|(member, heard)| (member.node_id, heard));
+        self.sessions.begin(&image, before, self.clock.now());
+        let mut queued = VecDeque::new();
+        loop {
+            let (fenced, next_look) = self.fence(&image, &mut queued);
+            if queued.is_empty() {
+                match self.next_submission(term, next_look).await {
+                    Ok(Some(submission)) => queued.push_back(submission),
+                    Ok(None) => continue,
+                    Err(ended) => return ended,
+                }
+            }
+            while queued.len() < QUEUE
+                && let Ok(submission) = self.submissions.try_recv()
+            {
+                queued.push_back(submission);
+            }
+            queued.make_contiguous().sort_by_key(|s| s.request.order());
+            match self.decide(term, &image, &mut queued).await {
+                Ok(newer) => {
+                    image = newer;
+                    fenced.into_iter().for_each(Fencing::tell);
+                }
+                Err(ended) => {
+                    queued
+                        .into_iter()
+                        .for_each(|submission| refuse(submission, None));
+                    return ended;
+                }
+            }
+        }
+    }
+
+    /// Queues the fencing of brokers whose session is over, and tells when to look again.
+    fn fence(
+        &self,
+        image: &MetadataImage,
+        queued: &mut VecDeque<Submission>,
+    ) -> (Vec<Fencing>, Option<Instant>) {
+        let (expired, next_look) = self.sessions.expired(image, self.clock.now());
+        let fenced = expired.into_iter().map(|(node, incarnation)| {
+            let (reply, answer) = oneshot::channel();
+            let request = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
+                node,
+                incarnation,
+                status: WantedStatus::Fenced,
+            });
+            queued.push_front(Submission { request, reply });
+            Fencing {
+                node,
+                incarnation,
+                answer,
+            }
+        });
+        (fenced.collect(), next_look)
+    }
+
+    /// The next request; nothing when the sessions are to be looked at.
+    async fn next_submission(
+        &mut self,
+        term: u64,
+        next_look: Option<Instant>,
+    ) -> Result<Option<Submission>, TermEnded> {
+        loop {
+            tokio::select! {
+                changed = self.leadership.changed() => {
+                    let leadership = *self.leadership.borrow();
+                    if changed.is_err() || !leadership.is_local || leadership.term != term {
+                        return Err(TermEnded);
+                    }
+                }
+                submission = self.submissions.recv() => return submission.map(Some).ok_or(TermEnded),
+                () = self.sessions.ended() => return Ok(None),
+                () = self.clock.sleep_until(next_look.unwrap_or_default()), if next_look.is_some() => return Ok(None),
+            }
+        }
+    }
+
+    /// Who asks to be unfenced is there: without a session it would be fenced again at once.
+    fn listen(&self, request: &ControllerRequest) {
+        if let ControllerRequest::UpdateBrokerStatus(of) = request
+            && of.status == WantedStatus::Unfenced
+        {
+            self.sessions
+                .heard(of.node, of.incarnation, self.clock.now());
+        }
+    }
+
+    /// Decides as much of the queue as one entry holds, and answers it. The image afterwards.
+    async fn decide(
+        &mut self,
+        term: u64,
+        image: &std::sync::Arc<MetadataImage>,
+        queued: &mut VecDeque<Submission>,
+    ) -> Result<std::sync::Arc<MetadataImage>, TermEnded> {
+        let members = self.raft.metrics().members.into_iter();
+        let voters = members.filter(|member| member.voter);
+        self.controller
+            .set_voters(voters.map(|voter| voter.member.node_id));
+        let mut batch = DecisionBatch::new(&self.controller, image);
+        let (mut decided, mut changes) = (Vec::new(), Vec::new());
+        while let Some(submission) = queued.pop_front() {
+            if submission.reply.is_closed() {
+                // Whoever asked was told that it failed.
+                continue;
+            }
+            if self.attempts.is_overtaken(&submission.request) {
+                refuse(submission, None);
+                continue;
+            }
+            self.listen(&submission.request);
+            let before = batch.len();
+            match batch.decide(&submission.request, &mut self.random) {
+                Ok(response) => {
+                    if batch.len() > before {
+                        changes.push(Changes::of(&submission.request, &response));
+                    }
+                    decided.push((submission.reply, response));
+                }
+                Err(full) if full.never_fits => {
+                    let _ = submission.reply.send(Err(ControllerError::TooLarge));
+                }
+                Err(_) => {
+                    queued.push_front(submission);
+                    break;
+                }
+            }
+        }
+        if batch.is_empty() {
+            let Ok(()) = self.raft.read_barrier().await else {
+                lost(decided);
+                return Err(TermEnded);
+            };
+            let index = image.applied().unwrap_or_default();
+            for (reply, response) in decided {
+                let _ = reply.send(Ok((index, response)));
+            }
+            return Ok(std::sync::Arc::clone(image));
+        }
+        let assumed = batch.assumed();
+        match self.raft.propose(term, batch.into_entry()).await {
+            Ok(applied) => {
+                tracing::trace!(target: "chronik::metadata", index = %applied.index, requests = decided.len(), "answered");
+                changes.into_iter().for_each(Changes::tell);
+                for (reply, response) in decided {
+                    let response = response.settle(assumed, applied.index);
+                    // A caller that gave up has its timeout already.
+                    let _ = reply.send(Ok((applied.index, response)));
+                }
+                Ok(applied.image)
+            }
+            Err(error) => {
+                if is_handed_over(&error) {
+                    tracing::debug!(event = "decision_rejected", term, %error, "another node decides now: whoever asked asks there");
+                } else {
+                    tracing::warn!(event = "decision_rejected", term, %error, "the outcome of a metadata change is unknown");
+                }
+                lost(decided);
+                Err(TermEnded)
+            }
+        }
+    }
+}
+
+type Reply = oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerError>>;
+
+/// A broker that this task has asked itself to fence.
+struct Fencing {
+    node: NodeId,
+    incarnation: Incarnation,
+    answer: oneshot::Receiver<Result<(LogIndex, ControllerResponse), ControllerError>>,
+}
+
+impl Fencing {
+    /// Says so once it is applied: a controller that is cut off fences nobody.
+    fn tell(mut self) {
+        if let Ok(Ok(_)) = self.answer.try_recv() {
+            let Self {
+                node, incarnation, ..
+            } = self;
+            tracing::warn!(event = "broker_fenced", %node, %incarnation, "a broker is gone or silent: others take over");
+        }
+    }
+}
+
+/// Whether a proposal failed because this node leads no more, as at every stop of a leader.
+const fn is_handed_over(error: &ProposeError) -> bool {
+    match error {
+        ProposeError::NotLeader { .. } | ProposeError::Stopped => true,
+        ProposeError::Conflict | ProposeError::TooLarge(_) | ProposeError::Stalled { .. } => false,
+    }
+}
+
+fn lost(decided: Vec<(Reply, ControllerResponse)>) {
+    for (reply, _) in decided {
+        let _ = reply.send(Err(ControllerError::NotController { leader: None }));
+    }
+}
+
+fn refuse(submission: Submission, leader: Option<NodeId>) {
+    let _ = submission
+        .reply
+        .send(Err(ControllerError::NotController { leader }));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use chronik_controller::{
+        ControllerSettings, CreateCluster, DirectoryState, RegisterBroker, UpdateBrokerStatus,
+    };
+    use chronik_io::fs::RealDisk;
+    use chronik_io::{Clock, Exit};
+    use chronik_raft::{Address, Member, NoTransport, RaftOptions};
+    use chronik_types::{ClusterId, DirectoryId, Durability, Incarnation, Uuid};
+
+    use super::*;
+
+    const NODE: NodeId = NodeId::new(1);
+    const ID: Uuid = Uuid::from_bytes([1; 16]);
+
+    async fn ask(queue: &ControllerQueue, request: ControllerRequest) -> ControllerResponse {
+        submit(queue, request).await.expect("it leads").1
+    }
+
+    fn status(incarnation: Incarnation, status: WantedStatus) -> ControllerRequest {
+        ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
+            node: NODE,
+            incarnation,
+            status,
+        })
+    }
+
+    #[test]
+    fn a_leader_that_stops_or_hands_over_alarms_nobody() {
+        assert!(is_handed_over(&ProposeError::Stopped));
+        assert!(is_handed_over(&ProposeError::NotLeader { leader: None }));
+        assert!(!is_handed_over(&ProposeError::Stalled { step: "commit" }));
+        assert!(!is_handed_over(&ProposeError::Conflict));
+    }
+
+    #[tokio::test]
+    async fn a_broker_that_was_gone_and_asks_to_be_unfenced_stays_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env {
+            disk: Arc::new(RealDisk::new()),
+            clock: Clock::real(),
+            rng: Rng::seeded(1),
+            // A test that fails takes the log away under its tasks.
+            exit: Exit::with(|_, _| {}),
+        };
+        let member = Member {
+            node_id: NODE,
+            directory_id: DirectoryId::new(ID),
+        };
+        let path = dir.path().join("metadata");
+        let options = RaftOptions::new(env.clone(), path, member, Arc::new(NoTransport));
+        let raft = RaftNode::start(options).await.unwrap();
+        let alone = BTreeMap::from([(member, Address::default())]);
+        raft.initialize(alone).await.unwrap();
+        let sessions = Arc::new(BrokerSessions::new(
+            Duration::from_secs(9),
+            Duration::from_secs(2),
+        ));
+        let controller = Controller::new(ControllerSettings::default());
+        let queue = start(&env, &raft, controller, Arc::clone(&sessions));
+
+        let cluster_id = ClusterId::new(ID);
+        let form = CreateCluster {
+            cluster_id,
+            default_durability: Durability::QuorumFsync,
+            features: vec![],
+        };
+        let form = ControllerRequest::CreateCluster(form);
+        ask(&queue, form.clone()).await;
+        let register = RegisterBroker {
+            node: NODE,
+            cluster_id,
+            incarnation_id: ID,
+            directory_id: member.directory_id,
+            directory_state: DirectoryState::Clean,
+            previous_incarnation: None,
+            unsynced: Vec::new(),
+            damaged: vec![],
+            listeners: vec![],
+            rack: None,
+            features: vec![],
+        };
+        let registered = ask(&queue, ControllerRequest::RegisterBroker(register)).await;
+        let ControllerResponse::RegisterBroker(Ok(life)) = registered else {
+            panic!("another answer: {registered:?}")
+        };
+        ask(&queue, status(life, WantedStatus::Unfenced)).await;
+        let mut image = raft.image();
+        sessions.gone(NODE, life, env.clock.now());
+        let fenced = image.wait_for(|image| !image.is_active(NODE));
+        drop(fenced.await.unwrap());
+
+        ask(&queue, status(life, WantedStatus::Unfenced)).await;
+        // It changes nothing, and comes after whatever the task decides by itself.
+        ask(&queue, form).await;
+        assert!(image.borrow().is_active(NODE));
+        raft.shutdown().await;
+    }
+}

@@ -1,0 +1,418 @@
+//! Who belongs to the metadata quorum, as the brokers' registrations say.
+//!
+//! ```text
+//! an empty directory ─(any node)─► leader: learner ─► image ─► registers as a broker
+//!     its node id votes under another directory? ─► the new one takes over that vote
+//! ```
+//! The leader makes one change at a time and looks again. A change that an earlier leader began is
+//! finished first: in between two majorities are needed. Keeps I4: a wiped disk is another member, so
+//! it never votes for what the old one had.
+//! Absent: learners that become voters of their own, and removal of nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_raft::{
+    Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
+};
+use chronik_types::{DirectoryId, Incarnation, Instant, NodeId};
+
+use crate::broker::Shared;
+use crate::metadata::controller_client::REPLACED;
+use crate::metadata::quorum::UNHEARD_MAX;
+use crate::peer::{Class, Key, Peers};
+
+/// A learner votes once it has all but so many entries; they reach it while it is made a voter.
+const BEHIND_MAX: u64 = 100;
+/// Between two looks at a learner that catches up, and after a change that failed.
+const AGAIN: Duration = Duration::from_millis(500);
+/// How long a learner that is not heard may take to register before it counts as gone: its node has
+/// another directory, or was removed.
+const REGISTER_MAX: Duration = Duration::from_secs(60);
+/// Longer than any change takes while there is a quorum.
+const CHANGE_MAX: Duration = Duration::from_secs(30);
+
+/// What a node that wants to belong says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Join {
+    pub(crate) member: Member,
+    /// Where it listens for other nodes.
+    pub(crate) address: String,
+    /// The life in which its process is registered, if it is.
+    pub(crate) life: Option<Incarnation>,
+    /// Whether another node has handed it on already.
+    pub(crate) is_forwarded: bool,
+}
+
+impl Join {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut w = Writer::default();
+        write_member(&mut w, &self.member);
+        w.str(&self.address);
+        w.option(self.life, |w, life| w.u64(life.get()));
+        w.bool(self.is_forwarded);
+        w.bytes.into()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let join = Self {
+            member: read_member(&mut r)?,
+            address: r.str()?,
+            life: r.option(|r| Ok(Incarnation::new(r.u64()?)))?,
+            is_forwarded: r.bool()?,
+        };
+        r.end()?;
+        Ok(join)
+    }
+}
+
+/// What a node is answered that wants to belong.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Joined {
+    /// It gets the metadata log.
+    Member,
+    /// Another process has registered as its node since.
+    Replaced,
+    /// Another directory runs under its node's id, with these words.
+    Duplicate(String),
+}
+
+/// Stands before the words of [`Joined::Duplicate`]. A member is answered nothing.
+const DUPLICATE: u8 = 2;
+
+impl Joined {
+    fn encode(&self) -> Bytes {
+        match self {
+            Self::Member => Bytes::new(),
+            Self::Replaced => REPLACED,
+            Self::Duplicate(why) => std::iter::once(DUPLICATE).chain(why.bytes()).collect(),
+        }
+    }
+
+    pub(crate) fn decode(answer: &Bytes) -> Self {
+        match answer.split_first() {
+            Some((&DUPLICATE, why)) => Self::Duplicate(String::from_utf8_lossy(why).into_owned()),
+            _ if *answer == REPLACED => Self::Replaced,
+            _ => Self::Member,
+        }
+    }
+}
+
+/// Makes a node a member, here or where the leader is, and answers as [`Joined`] says.
+pub(crate) async fn answer_join(
+    raft: &RaftNode,
+    peers: &Peers,
+    body: &[u8],
+) -> Result<Bytes, String> {
+    let join = Join::decode(body).map_err(|error| error.to_string())?;
+    let quorum = raft.metrics();
+    let leadership = quorum.leadership;
+    let leader = leadership.leader.filter(|_| quorum.is_led(UNHEARD_MAX));
+    let image = Arc::clone(&raft.image().borrow());
+    let is_over = |life| is_replaced(&image, join.member.node_id, life);
+    let is_member = quorum.members.iter().any(|m| m.member == join.member);
+    let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
+        // Voters that have moved together have no leader until their votes reach each other.
+        if is_member && !join.life.is_some_and(is_over) {
+            peers.note_address(join.member, join.address);
+        }
+        return Err("nobody leads the metadata log: a majority of the voters is needed".to_owned());
+    };
+    if leadership.is_local {
+        if join.life.is_some_and(is_over) {
+            return Ok(Joined::Replaced.encode());
+        }
+        if let Some(why) = is_taken(&image, &join.member) {
+            return Ok(Joined::Duplicate(why).encode());
+        }
+        peers.note_address(join.member, join.address.clone());
+        if is_member {
+            return Ok(Joined::Member.encode());
+        }
+        let added = raft.add_learner(join.member, Address(join.address));
+        let added = tokio::time::timeout(CHANGE_MAX, added).await;
+        added
+            .map_err(|_| "the quorum does not answer".to_owned())?
+            .map_err(|error| error.to_string())?;
+        tracing::info!(event = "member_added", member = %join.member, "a node gets the metadata log");
+        return Ok(Joined::Member.encode());
+    }
+    let known = quorum.members.into_iter().find(|m| m.member == leader);
+    let address = peers
+        .address(leader.node_id)
+        .or_else(|| known.map(|member| member.address.0));
+    let address = address.ok_or_else(|| "the leader's address is not known".to_owned())?;
+    let body = Join {
+        is_forwarded: true,
+        ..join
+    };
+    let (class, key) = (Class::Control, Key::Join);
+    let answered = peers.call(leader.node_id, &address, class, key, body.encode());
+    answered.await.map_err(|error| error.to_string())
+}
+
+/// Whether another process has registered as a broker's node since this life of it began.
+pub(crate) fn is_replaced(image: &MetadataImage, node: NodeId, life: Incarnation) -> bool {
+    let registered = image.broker(node);
+    registered.is_some_and(|broker| broker.incarnation > life)
+}
+
+/// Why a node's id is not free for a directory: another one runs under it, as far as is known.
+fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
+    let running = image
+        .broker(member.node_id)
+        .filter(|broker| !broker.fenced)?;
+    (running.directory_id != member.directory_id).then(|| {
+        format!(
+            "node {} runs with directory {}, and this is {}: if that is another process, one of the two needs another node.id; if it has ended, this one is taken in when its session is over",
+            member.node_id, running.directory_id, member.directory_id
+        )
+    })
+}
+
+/// A change of the quorum's members.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Change {
+    /// These are to be the voters.
+    Voters(BTreeSet<Member>),
+    /// A directory that its node does not have any more.
+    Forget(Member),
+    /// A learner that is to vote has yet to catch up.
+    NotYet,
+}
+
+/// What is to be changed first; nothing if the members are who they should be. `directory` is that of
+/// a registered broker, and `is_gone` tells a directory that was replaced from one that is to register.
+fn next_change(
+    quorum: &QuorumState,
+    directory: &dyn Fn(NodeId) -> Option<DirectoryId>,
+    is_gone: &dyn Fn(&Member) -> bool,
+) -> Option<Change> {
+    if let Some(voters) = &quorum.unfinished {
+        return Some(Change::Voters(voters.clone()));
+    }
+    let is_replaced = |member: &Member| is_other(member, directory);
+    let members = || quorum.members.iter();
+    for old in members().filter(|m| m.voter && is_replaced(&m.member)) {
+        let heir = members().find(|new| {
+            new.member.node_id == old.member.node_id && !new.voter && !is_replaced(&new.member)
+        });
+        let Some(heir) = heir else { continue };
+        let last = quorum.last_log.map_or(0, |index| index.get());
+        if heir.matched.map_or(0, |index| index.get()) + BEHIND_MAX < last {
+            return Some(Change::NotYet);
+        }
+        let others = members().filter(|m| m.voter && m.member != old.member);
+        let voters = others.map(|m| m.member).chain([heir.member]);
+        return Some(Change::Voters(voters.collect()));
+    }
+    let is_here = |member: &Member| directory(member.node_id) == Some(member.directory_id);
+    let forgotten = members().find(|m| !m.voter && !is_here(&m.member) && is_gone(&m.member));
+    forgotten.map(|m| Change::Forget(m.member))
+}
+
+/// Whether its node has registered with another directory.
+fn is_other(member: &Member, directory: &dyn Fn(NodeId) -> Option<DirectoryId>) -> bool {
+    directory(member.node_id).is_some_and(|current| current != member.directory_id)
+}
+
+/// Keeps the members what they should be while this node leads, for ever.
+pub(crate) async fn run(node: Arc<Shared>, raft: RaftNode) {
+    let (mut leadership, mut images) = (raft.leadership(), node.image.clone());
+    let clock = &node.env.clock;
+    // Learners that have not registered, and since when they are known.
+    let mut others: BTreeMap<Member, Instant> = BTreeMap::new();
+    loop {
+        let is_local = leadership.borrow_and_update().is_local;
+        let image: Arc<MetadataImage> = Arc::clone(&images.borrow_and_update());
+        let directory = |node| image.broker(node).map(|broker| broker.directory_id);
+        let (quorum, now) = (raft.metrics(), clock.now());
+        let learners = quorum.members.iter().filter(|m| is_local && !m.voter);
+        let known = std::mem::take(&mut others);
+        for member in learners.map(|m| m.member) {
+            if directory(member.node_id) != Some(member.directory_id) {
+                others.insert(member, known.get(&member).copied().unwrap_or(now));
+            }
+        }
+        let is_gone = |member: &Member| {
+            let since = others.get(member);
+            let progress = quorum.members.iter().find(|m| m.member == *member);
+            let heard = progress.and_then(|progress| progress.heard_ago);
+            since.is_some_and(|since| now.since(*since) >= REGISTER_MAX)
+                && heard.is_none_or(|ago| ago >= REGISTER_MAX)
+        };
+        let change = is_local.then(|| next_change(&quorum, &directory, &is_gone));
+        if let Some(change) = change.flatten() {
+            if let Err(error) = carry_out(&raft, &change).await {
+                tracing::warn!(event = "members_not_changed", %error, "the members of the metadata quorum are not what they should be; it is tried again");
+            }
+            if matches!(change, Change::NotYet) {
+                clock.sleep_until(clock.now() + AGAIN).await;
+            }
+            continue;
+        }
+        let changed = tokio::select! {
+            changed = leadership.changed() => changed,
+            changed = images.changed() => changed,
+            () = clock.sleep_until(now + REGISTER_MAX), if !others.is_empty() => Ok(()),
+        };
+        if changed.is_err() {
+            // The node is ending.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+async fn carry_out(raft: &RaftNode, change: &Change) -> Result<(), MembershipError> {
+    let changed = async {
+        match change {
+            Change::Voters(voters) => {
+                raft.change_voters(voters.clone()).await?;
+                let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
+                tracing::info!(
+                    event = "voters_changed",
+                    voters = voters.join(","),
+                    "the metadata quorum has other voters"
+                );
+            }
+            Change::Forget(member) => {
+                raft.remove_learner(*member).await?;
+                tracing::info!(event = "member_forgotten", %member, "a directory that is gone is no member any more");
+            }
+            Change::NotYet => {}
+        }
+        Ok(())
+    };
+    match tokio::time::timeout(CHANGE_MAX, changed).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) => {
+            tokio::time::sleep(AGAIN).await;
+            Err(error)
+        }
+        // The next look tells how far it came.
+        Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller::{BrokerRegistered, MetadataRecord};
+    use chronik_raft::{Leadership, MemberProgress};
+    use chronik_types::{LogIndex, Uuid};
+
+    use super::*;
+    use crate::testing::{apply, broker, two_brokers};
+
+    fn directory(id: u8) -> DirectoryId {
+        DirectoryId::new(Uuid::from_bytes([id; 16]))
+    }
+
+    fn member(node: i32, id: u8) -> Member {
+        Member {
+            node_id: NodeId::new(node),
+            directory_id: directory(id),
+        }
+    }
+
+    /// Members as node, directory, whether it votes, and what it has of 1,000 entries.
+    fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
+        let members = members
+            .iter()
+            .map(|(node, id, voter, matched)| MemberProgress {
+                member: member(*node, *id),
+                address: Address::default(),
+                voter: *voter,
+                matched: Some(LogIndex::new(*matched)),
+                heard_ago: None,
+                caught_up_ago: None,
+            });
+        QuorumState {
+            leadership: Leadership::default(),
+            last_log: Some(LogIndex::new(1_000)),
+            committed: None,
+            committed_by_leader: None,
+            contact_ago: None,
+            applied: None,
+            snapshot: None,
+            members: members.collect(),
+            unfinished: None,
+        }
+    }
+
+    #[test]
+    fn a_new_directory_takes_over_the_vote_of_its_node_once_it_has_the_log() {
+        // Node 3 has registered with directory 33.
+        let registered = |node: NodeId| Some(directory([0, 1, 2, 33][node.get() as usize]));
+        let of = |matched| {
+            quorum(&[
+                (1, 1, true, 1_000),
+                (2, 2, true, 990),
+                (3, 3, true, 500),
+                (3, 33, false, matched),
+            ])
+        };
+        let next = |quorum: &QuorumState| next_change(quorum, &registered, &|_| false);
+        assert_eq!(next(&of(10)), Some(Change::NotYet));
+        let voters = BTreeSet::from([member(1, 1), member(2, 2), member(3, 33)]);
+        let replaced = Some(Change::Voters(voters.clone()));
+        assert_eq!(next(&of(950)), replaced);
+        let mut begun = of(950);
+        begun.unfinished = Some(voters);
+        assert_eq!(next_change(&begun, &|_| None, &|_| false), replaced);
+    }
+
+    #[test]
+    fn an_id_is_taken_while_another_directory_runs_under_it() {
+        let image = |fenced| {
+            let registered = MetadataRecord::BrokerRegistered(BrokerRegistered {
+                directory_id: directory(3),
+                fenced,
+                ..broker(NodeId::new(3))
+            });
+            let mut image = MetadataImage::default();
+            apply(&mut image, vec![registered]);
+            image
+        };
+        let why = is_taken(&image(false), &member(3, 33)).unwrap();
+        let both = format!("directory {}, and this is {}", directory(3), directory(33));
+        assert!(why.contains(&both), "{why}");
+        assert_eq!(is_taken(&image(false), &member(3, 3)), None);
+        assert_eq!(is_taken(&image(false), &member(4, 4)), None);
+        assert_eq!(is_taken(&image(true), &member(3, 33)), None);
+    }
+
+    #[test]
+    fn who_wants_to_belong_hears_what_he_was_answered() {
+        let duplicate = Joined::Duplicate("node 3 runs".to_owned());
+        for joined in [Joined::Member, Joined::Replaced, duplicate] {
+            assert_eq!(Joined::decode(&joined.encode()), joined);
+        }
+    }
+
+    #[test]
+    fn a_process_is_replaced_once_its_node_has_registered_again() {
+        let image = two_brokers();
+        let of = |node, life| is_replaced(&image, NodeId::new(node), Incarnation::new(life));
+        assert!(of(1, 1));
+        assert!(!of(1, 2), "that is its own life");
+        assert!(!of(3, 1), "nobody has");
+    }
+
+    #[test]
+    fn learners_stay_until_they_are_gone_and_not_registered() {
+        let registered = |node: NodeId| (node.get() == 4).then(|| directory(44));
+        let next = |quorum: &QuorumState, gone| next_change(quorum, &registered, &|_| gone);
+        let joined = quorum(&[(1, 1, true, 9), (4, 44, false, 9), (5, 5, false, 0)]);
+        assert_eq!(next(&joined, false), None);
+        assert_eq!(next(&joined, true), Some(Change::Forget(member(5, 5))));
+        // It may be about to register.
+        let two = quorum(&[(1, 1, true, 9), (4, 4, false, 9), (4, 44, false, 9)]);
+        assert_eq!(next(&two, false), None);
+        assert_eq!(next(&two, true), Some(Change::Forget(member(4, 4))));
+    }
+}

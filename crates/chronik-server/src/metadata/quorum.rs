@@ -1,0 +1,401 @@
+//! The quorum of the metadata log, told by any node.
+//!
+//! Only the leader knows how far the others are, so a node that does not lead asks it. What a node
+//! knows by itself, how far behind its own image is and when it last heard the leader, it tells also
+//! while nobody leads: an old image must not pass for a new one.
+//! Times travel as how long ago something was: clocks of two machines differ.
+//! Absent: changing who belongs to the quorum.
+//!
+//! ```text
+//! answer of the leader: leader i32, term u64, high watermark u64, replicas
+//! a replica:            member, address, whether it votes, log end, heard, caught up (options, ms)
+//! ```
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
+use chronik_types::{LogIndex, NodeId};
+
+use crate::peer::{Class, Key, Peers};
+
+/// How long a leader is looked for, and waited for.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A leader that hears no majority for longer leads nobody, and a node that hears no leader for longer
+/// has none: openraft lets both believe so.
+pub(crate) const UNHEARD_MAX: Duration = Duration::from_secs(3);
+/// How long after a failure a leader that stays is asked again.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The quorum as its leader tells it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Quorum {
+    pub(crate) leader: NodeId,
+    pub(crate) term: u64,
+    /// Everything below is committed.
+    pub(crate) high_watermark: u64,
+    pub(crate) replicas: Vec<QuorumReplica>,
+}
+
+/// One copy of the metadata log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct QuorumReplica {
+    pub(crate) member: Member,
+    /// Where it listens for nodes; empty for a lone node.
+    pub(crate) address: String,
+    /// Whether it votes, or only follows.
+    pub(crate) is_voter: bool,
+    /// It has everything below.
+    pub(crate) log_end: Option<u64>,
+    pub(crate) heard_ago: Option<Duration>,
+    pub(crate) caught_up_ago: Option<Duration>,
+}
+
+/// How current this node's own image is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ImageAge {
+    /// Everything below is in place on this node.
+    pub(crate) end: u64,
+    /// Everything below is committed, as far as this node has heard.
+    pub(crate) high_watermark: u64,
+    /// How long ago the leader was last heard, or as the leader a quorum; `None` for never.
+    pub(crate) contact_ago: Option<Duration>,
+}
+
+impl ImageAge {
+    /// Committed entries that are not in place here.
+    const fn behind(&self) -> u64 {
+        self.high_watermark.saturating_sub(self.end)
+    }
+
+    /// For `/metrics`, in Prometheus' form.
+    pub(crate) fn metrics(&self) -> String {
+        let mut gauges = vec![
+            (
+                "metadata_end_offset",
+                "End of the metadata log that is in place here",
+                u128::from(self.end),
+            ),
+            (
+                "metadata_behind",
+                "Committed entries of the metadata log that are not in place here",
+                u128::from(self.behind()),
+            ),
+        ];
+        // Left out until there was one.
+        gauges.extend(self.contact_ago.map(|ago| {
+            (
+                "metadata_contact_milliseconds",
+                "Time since the leader of the metadata log was heard, or answered as the leader",
+                ago.as_millis(),
+            )
+        }));
+        let text = gauges.into_iter().map(|(name, help, value)| {
+            let name = format!("chronik_{name}");
+            format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
+        });
+        text.collect()
+    }
+}
+
+/// For `/readyz`.
+impl fmt::Display for ImageAge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.end.checked_sub(1) {
+            Some(index) => write!(f, "metadata index {index}")?,
+            None => f.write_str("metadata index none")?,
+        }
+        if self.behind() > 0 {
+            write!(f, ", {} behind", self.behind())?;
+        }
+        match self.contact_ago {
+            // A lone node hears only itself.
+            Some(Duration::ZERO) => Ok(()),
+            Some(ago) => write!(f, ", its leader heard {} ms ago", ago.as_millis()),
+            None => f.write_str(", its leader not heard yet"),
+        }
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct QuorumClient {
+    raft: RaftNode,
+    peers: Arc<Peers>,
+}
+
+impl QuorumClient {
+    pub(crate) const fn new(raft: RaftNode, peers: Arc<Peers>) -> Self {
+        Self { raft, peers }
+    }
+
+    /// What the leader says; `None` if none answers for [`ANSWER_MAX`].
+    pub(crate) async fn describe(&self) -> Option<Quorum> {
+        tokio::time::timeout(ANSWER_MAX, self.ask_leader())
+            .await
+            .ok()
+    }
+
+    async fn ask_leader(&self) -> Quorum {
+        let mut leadership = self.raft.leadership();
+        loop {
+            leadership.mark_unchanged();
+            let state = self.raft.metrics();
+            if let Some(own) = led(&state, &self.peers) {
+                return own;
+            }
+            if let Some(leader) = state.leadership.leader
+                && leader != self.raft.member()
+            {
+                tokio::select! {
+                    told = self.ask(leader, &state) => if let Some(told) = told {
+                        return told;
+                    },
+                    // A machine that is gone says nothing.
+                    _ = leadership.changed() => continue,
+                }
+            }
+            // Another leadership is worth a question at once; the same one a little later.
+            let _ = tokio::time::timeout(RETRY, leadership.changed()).await;
+        }
+    }
+
+    async fn ask(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
+        let known = state.members.iter().find(|known| known.member == leader)?;
+        let address = address_of(known, &self.peers);
+        let (class, key) = (Class::Control, Key::DescribeQuorum);
+        let call = self
+            .peers
+            .call(leader.node_id, &address, class, key, Bytes::new());
+        let answered = call.await.map_err(|error| error.to_string());
+        let told = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
+        told.inspect_err(|error| {
+            tracing::debug!(event = "quorum_unknown", node = %leader.node_id, error, "the leader does not tell of the quorum");
+        })
+        .ok()
+    }
+
+    /// The last entry that is committed by now, as the leader says, which is asked once. `None` where
+    /// there is none, or it does not say.
+    pub(crate) async fn last_committed(&self) -> Option<LogIndex> {
+        let state = self.raft.metrics();
+        let quorum = match led(&state, &self.peers) {
+            Some(own) => own,
+            None => {
+                let other = heard_leader(&state, self.raft.member())?;
+                self.ask(other, &state).await?
+            }
+        };
+        quorum.high_watermark.checked_sub(1).map(LogIndex::new)
+    }
+
+    /// Whether this node leads the metadata log, and is heard by a quorum.
+    pub(crate) fn is_led_here(&self) -> bool {
+        is_led_here(&self.raft.metrics())
+    }
+
+    /// Who votes, as far as this node knows.
+    pub(crate) fn voters(&self) -> BTreeSet<Member> {
+        let members = self.raft.metrics().members.into_iter();
+        members.filter(|m| m.voter).map(|m| m.member).collect()
+    }
+
+    /// How current an image of this node is.
+    pub(crate) fn age_of(&self, image: &MetadataImage) -> ImageAge {
+        let state = self.raft.metrics();
+        let end = end_of(image.applied());
+        ImageAge {
+            end,
+            high_watermark: end_of(state.committed_by_leader).max(end),
+            contact_ago: state.contact_ago,
+        }
+    }
+}
+
+/// Answers another node, if this one leads.
+pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
+    let quorum = led(&raft.metrics(), peers);
+    quorum
+        .map(|quorum| encode(&quorum))
+        .ok_or_else(|| "this node does not lead the metadata log".to_owned())
+}
+
+fn is_led_here(state: &QuorumState) -> bool {
+    state.leadership.is_local && state.is_led(UNHEARD_MAX)
+}
+
+/// The other node that leads, if it was heard lately: where nobody can be elected, the last one that led
+/// stays known.
+fn heard_leader(state: &QuorumState, me: Member) -> Option<Member> {
+    let leader = state.leadership.leader.filter(|leader| *leader != me)?;
+    state.is_led(UNHEARD_MAX).then_some(leader)
+}
+
+/// The quorum, if this node leads it.
+fn led(state: &QuorumState, peers: &Peers) -> Option<Quorum> {
+    let leader = state.leadership.leader?;
+    is_led_here(state).then(|| Quorum {
+        leader: leader.node_id,
+        term: state.leadership.term,
+        high_watermark: end_of(state.committed),
+        replicas: state
+            .members
+            .iter()
+            .map(|member| QuorumReplica {
+                member: member.member,
+                address: address_of(member, peers),
+                is_voter: member.voter,
+                log_end: member.matched.map(|index| end_of(Some(index))),
+                heard_ago: member.heard_ago,
+                caught_up_ago: member.caught_up_ago,
+            })
+            .collect(),
+    })
+}
+
+/// Where a member listens for nodes: as it registered, or where it was when it joined.
+pub(crate) fn address_of(member: &MemberProgress, peers: &Peers) -> String {
+    let told = peers.address_of(&member.member);
+    told.unwrap_or_else(|| member.address.0.clone())
+}
+
+/// The exclusive end of a log whose last entry is this one.
+fn end_of(last: Option<LogIndex>) -> u64 {
+    last.map_or(0, |index| index.get() + 1)
+}
+
+fn encode(quorum: &Quorum) -> Bytes {
+    let millis = |w: &mut Writer, ago: Duration| {
+        w.u64(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
+    };
+    let mut w = Writer::default();
+    w.node(quorum.leader);
+    w.u64(quorum.term);
+    w.u64(quorum.high_watermark);
+    w.list(quorum.replicas.iter(), |w, replica| {
+        write_member(w, &replica.member);
+        w.str(&replica.address);
+        w.bool(replica.is_voter);
+        w.option(replica.log_end, Writer::u64);
+        w.option(replica.heard_ago, millis);
+        w.option(replica.caught_up_ago, millis);
+    });
+    w.bytes.into()
+}
+
+fn decode(body: &[u8]) -> Result<Quorum, DecodeError> {
+    let millis = |r: &mut Reader<'_>| Ok(Duration::from_millis(r.u64()?));
+    let mut r = Reader::new(body);
+    let quorum = Quorum {
+        leader: r.node()?,
+        term: r.u64()?,
+        high_watermark: r.u64()?,
+        replicas: r.list(|r| {
+            Ok(QuorumReplica {
+                member: read_member(r)?,
+                address: r.str()?,
+                is_voter: r.bool()?,
+                log_end: r.option(Reader::u64)?,
+                heard_ago: r.option(millis)?,
+                caught_up_ago: r.option(millis)?,
+            })
+        })?,
+    };
+    r.end()?;
+    Ok(quorum)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_raft::Leadership;
+    use chronik_types::{DirectoryId, Uuid};
+
+    use super::*;
+
+    fn member(id: i32) -> Member {
+        Member {
+            node_id: NodeId::new(id),
+            directory_id: DirectoryId::new(Uuid::from_bytes([1; 16])),
+        }
+    }
+
+    #[test]
+    fn a_leader_that_has_fallen_silent_is_not_asked_what_is_committed() {
+        let asked = |leader, contact_ago| {
+            let state = QuorumState {
+                leadership: Leadership {
+                    term: 7,
+                    leader,
+                    is_local: false,
+                },
+                last_log: None,
+                committed: None,
+                committed_by_leader: None,
+                contact_ago,
+                applied: None,
+                snapshot: None,
+                members: Vec::new(),
+                unfinished: None,
+            };
+            heard_leader(&state, member(1))
+        };
+        let (just_now, two) = (Some(Duration::ZERO), Some(member(2)));
+        assert_eq!(asked(two, just_now), two);
+        assert_eq!(asked(two, Some(UNHEARD_MAX)), None);
+        assert_eq!(asked(two, None), None);
+        assert_eq!(asked(Some(member(1)), just_now), None);
+        assert_eq!(asked(None, just_now), None);
+    }
+
+    #[test]
+    fn what_the_leader_tells_comes_back_as_it_was() {
+        let replica = |id, log_end: Option<u64>| QuorumReplica {
+            member: member(id),
+            address: format!("h{id}:1"),
+            is_voter: id < 3,
+            log_end,
+            heard_ago: log_end.map(Duration::from_millis),
+            caught_up_ago: None,
+        };
+        let quorum = Quorum {
+            leader: NodeId::new(1),
+            term: 7,
+            high_watermark: 12,
+            replicas: vec![replica(1, Some(13)), replica(2, None), replica(3, Some(2))],
+        };
+        let bytes = encode(&quorum);
+        assert_eq!(decode(&bytes).unwrap(), quorum);
+        assert!(decode(&bytes[1..]).is_err());
+    }
+
+    #[test]
+    fn an_image_says_how_old_it_is() {
+        let mut age = ImageAge {
+            end: 8,
+            high_watermark: 8,
+            contact_ago: Some(Duration::ZERO),
+        };
+        assert_eq!(age.to_string(), "metadata index 7");
+        assert!(age.metrics().contains("\nchronik_metadata_behind 0\n"));
+        age.high_watermark = 11;
+        age.contact_ago = Some(Duration::from_millis(1500));
+        let text = "metadata index 7, 3 behind, its leader heard 1500 ms ago";
+        assert_eq!(age.to_string(), text);
+        let metrics = age.metrics();
+        assert!(metrics.contains("\nchronik_metadata_behind 3\n"));
+        assert!(metrics.contains("\nchronik_metadata_contact_milliseconds 1500\n"));
+        let unborn = ImageAge {
+            end: 0,
+            high_watermark: 0,
+            contact_ago: None,
+        };
+        let text = "metadata index none, its leader not heard yet";
+        assert_eq!(unborn.to_string(), text);
+        assert!(!unborn.metrics().contains("contact"));
+    }
+}

@@ -1,0 +1,85 @@
+//! What may be seen of a running node from inside its process: for simulation, which compares nodes, and tests.
+//!
+//! It keeps nothing alive. Absent: any way to change something.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use chronik_controller::MetadataImage;
+use chronik_log::PartitionLog;
+use chronik_raft::{Leadership, Member};
+use tokio::sync::watch;
+
+use crate::broker::Shared;
+use crate::replica::partition::Standing;
+
+/// See the module's documentation. Cheap to clone.
+#[derive(Clone)]
+pub struct Onlooker {
+    node: Weak<Shared>,
+    leadership: watch::Receiver<Leadership>,
+}
+
+/// A partition's replica on a node.
+#[derive(Clone)]
+pub struct Replica {
+    /// Its log, which says whose it is.
+    pub log: Arc<PartitionLog>,
+    /// `None` between two roles.
+    pub standing: Option<Standing>,
+}
+
+impl Onlooker {
+    pub(crate) fn new(node: &Arc<Shared>, leadership: watch::Receiver<Leadership>) -> Self {
+        Self {
+            node: Arc::downgrade(node),
+            leadership,
+        }
+    }
+
+    /// The image that requests are answered from; `None` once the node is gone.
+    #[must_use]
+    pub fn image(&self) -> Option<Arc<MetadataImage>> {
+        Some(self.node.upgrade()?.image())
+    }
+
+    /// Whether this node believes to lead the metadata log.
+    #[must_use]
+    pub fn is_controller(&self) -> bool {
+        self.leadership().is_local
+    }
+
+    /// Who leads the metadata log as this node knows, or knew when it ended.
+    #[must_use]
+    pub fn leadership(&self) -> Leadership {
+        *self.leadership.borrow()
+    }
+
+    /// The node and its directory.
+    #[must_use]
+    pub fn member(&self) -> Option<Member> {
+        let node = self.node.upgrade()?;
+        Some(Member {
+            node_id: node.config.node_id,
+            directory_id: node.data_dir.directory_id,
+        })
+    }
+
+    /// Who votes on the metadata log, as far as this node knows.
+    #[must_use]
+    pub fn voters(&self) -> BTreeSet<Member> {
+        let node = self.node.upgrade();
+        node.map_or_else(BTreeSet::new, |node| node.quorum.voters())
+    }
+
+    /// All replicas on the node.
+    #[must_use]
+    pub fn replicas(&self) -> Vec<Replica> {
+        let held = self.node.upgrade().map(|node| node.replicas.all());
+        let replica = |partition: Arc<crate::replica::partition::Partition>| Replica {
+            standing: partition.standing(),
+            log: Arc::clone(&partition.log),
+        };
+        held.into_iter().flatten().map(replica).collect()
+    }
+}

@@ -1,0 +1,148 @@
+//! Between nodes: a listener and an API of its own, so that no client can pose as a replica.
+//!
+//! ```text
+//! connect ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
+//!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each
+//! ```
+//! One connection per peer and class, so that nothing waits behind something slow of another kind.
+//! Keeps I3 and I4 from strangers: what is not proven to come from a node of this cluster is not read.
+//! Absent: what the messages mean, which `chronik-raft` and the controller know.
+
+pub(crate) mod connection_limits;
+pub(crate) mod frame;
+pub(crate) mod handshake;
+pub(crate) mod link;
+mod peers;
+mod reachability;
+
+pub(crate) use crate::listener::peer::{Services, accept};
+pub(crate) use crate::tasks::liveness_probe::probe_suspects;
+pub(crate) use handshake::{ANYBODY, Identity, Secret};
+pub(crate) use peers::{LISTENER, Peers};
+
+use chronik_raft::{RpcClass, RpcKind};
+
+/// What a connection is for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Class {
+    /// Votes, heartbeats and read barriers of the metadata log.
+    Heartbeat,
+    /// Entries of the metadata log.
+    Append,
+    /// Snapshots of the metadata log.
+    Snapshot,
+    /// Formation, heartbeats of brokers and requests to the controller: answered as they finish.
+    Control,
+    /// Partitions that the caller copies.
+    Copies,
+}
+
+impl Class {
+    const ALL: [Self; 5] = [
+        Self::Heartbeat,
+        Self::Append,
+        Self::Snapshot,
+        Self::Control,
+        Self::Copies,
+    ];
+
+    const fn code(self) -> u8 {
+        match self {
+            Self::Heartbeat => 0,
+            Self::Append => 1,
+            Self::Snapshot => 2,
+            Self::Control => 3,
+            Self::Copies => 4,
+        }
+    }
+
+    pub(crate) fn from_code(code: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|class| class.code() == code)
+    }
+}
+
+impl From<RpcClass> for Class {
+    fn from(class: RpcClass) -> Self {
+        match class {
+            RpcClass::Heartbeat => Self::Heartbeat,
+            RpcClass::Append => Self::Append,
+            RpcClass::Snapshot => Self::Snapshot,
+        }
+    }
+}
+
+/// What a message is. Numbers begin where Kafka's end, and are never given twice.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Key {
+    /// A message of the metadata log.
+    Raft(RpcKind),
+    /// Who a node is and what it holds, before there is a cluster.
+    Introduce,
+    /// An empty voter is asked to be part of a cluster.
+    Form,
+    /// A request to the controller.
+    Submit,
+    /// A broker is there: its incarnation (u64).
+    Heartbeat,
+    /// What a follower wants of its leaders on this node.
+    Copy,
+    /// An empty directory wants to belong to the cluster.
+    Join,
+    /// What the leader of the metadata log knows of its quorum.
+    DescribeQuorum,
+}
+
+impl Key {
+    const RAFT: u16 = 10_000;
+
+    fn code(self) -> u16 {
+        match self {
+            Self::Raft(kind) => Self::RAFT + u16::from(kind.code()),
+            Self::Introduce => 10_100,
+            Self::Form => 10_101,
+            Self::Submit => 10_102,
+            Self::Heartbeat => 10_103,
+            Self::Copy => 10_104,
+            Self::Join => 10_105,
+            Self::DescribeQuorum => 10_110,
+        }
+    }
+
+    const OWN: [Self; 7] = [
+        Self::Introduce,
+        Self::Form,
+        Self::Submit,
+        Self::Heartbeat,
+        Self::Copy,
+        Self::Join,
+        Self::DescribeQuorum,
+    ];
+
+    pub(crate) fn from_code(code: u16) -> Option<Self> {
+        let raft = RpcKind::ALL.map(Self::Raft);
+        Self::OWN
+            .into_iter()
+            .chain(raft)
+            .find(|key| key.code() == code)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_and_class_is_found_by_its_number() {
+        for key in Key::OWN {
+            assert_eq!(Key::from_code(key.code()), Some(key));
+        }
+        for kind in RpcKind::ALL {
+            let key = Key::Raft(kind);
+            assert_eq!(Key::from_code(key.code()), Some(key));
+        }
+        for class in Class::ALL {
+            assert_eq!(Class::from_code(class.code()), Some(class));
+        }
+        assert_eq!(Key::from_code(1), None);
+    }
+}

@@ -1,0 +1,176 @@
+//! Who may stay connected to the listener for nodes.
+//!
+//! Strangers have a few places each, so that one of them cannot keep nodes out by saying nothing. A
+//! node has a few connections of each kind, and the oldest give way: it makes a new one when the
+//! network has swallowed the last, of which nobody here is ever told.
+//! Keeps I14.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use chronik_raft::Member;
+use tokio::sync::oneshot;
+
+use super::Class;
+
+/// Connections from one address that have proven nothing yet. Nodes behind one address have several
+/// each, for the time of two messages.
+const STRANGERS_MAX: usize = 16;
+/// A node has one, and another while the first is dying.
+const OF_A_KIND_MAX: usize = 4;
+
+/// What comes late over an older connection must not undo what a newer one has said of the same
+/// partitions.
+const fn most(class: Class) -> usize {
+    match class {
+        Class::Copies => 1,
+        Class::Heartbeat | Class::Append | Class::Snapshot | Class::Control => OF_A_KIND_MAX,
+    }
+}
+
+/// Connections that have proven nothing yet, by where they come from. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Strangers(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
+
+/// A stranger's place, given back when dropped.
+#[derive(Debug)]
+pub(crate) struct Stranger {
+    all: Strangers,
+    from: IpAddr,
+}
+
+impl Strangers {
+    /// `None` if too many come from there.
+    pub(crate) fn admit(&self, from: IpAddr) -> Option<Stranger> {
+        let from = network(from);
+        let mut all = lock(&self.0);
+        let count = all.entry(from).or_default();
+        if *count >= STRANGERS_MAX {
+            return None;
+        }
+        *count += 1;
+        Some(Stranger {
+            all: self.clone(),
+            from,
+        })
+    }
+}
+
+impl Drop for Stranger {
+    fn drop(&mut self) {
+        let mut all = lock(&self.all.0);
+        if let Some(count) = all.get_mut(&self.from) {
+            *count -= 1;
+            if *count == 0 {
+                all.remove(&self.from);
+            }
+        }
+    }
+}
+
+/// Whoever has one IPv6 address has the rest of its network as well.
+fn network(from: IpAddr) -> IpAddr {
+    match from.to_canonical() {
+        IpAddr::V6(ip) => {
+            let [a, b, c, d, ..] = ip.segments();
+            Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
+        }
+        ip @ IpAddr::V4(_) => ip,
+    }
+}
+
+/// Who is told to go when others of its node and class come.
+type Held = BTreeMap<(Member, Class), VecDeque<oneshot::Sender<()>>>;
+
+/// Connections of nodes, by whose they are and what for.
+#[derive(Debug, Default)]
+pub(crate) struct Nodes(Mutex<Held>);
+
+impl Nodes {
+    /// The connection is to end when the receiver says anything.
+    pub(crate) fn admit(&self, member: Member, class: Class) -> oneshot::Receiver<()> {
+        let (place, replaced) = oneshot::channel();
+        let mut all = lock(&self.0);
+        all.retain(|_, places| {
+            places.retain(|place| !place.is_closed());
+            !places.is_empty()
+        });
+        let places = all.entry((member, class)).or_default();
+        places.push_back(place);
+        if places.len() > most(class) {
+            places.pop_front();
+        }
+        replaced
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{DirectoryId, NodeId, Uuid};
+    use oneshot::error::TryRecvError;
+
+    use super::*;
+
+    #[test]
+    fn strangers_from_one_place_leave_room_for_others() {
+        let all = Strangers::default();
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let mut admitted = Vec::new();
+        // One network of IPv6 is one place, and so is an IPv4 address in either form.
+        for (crowd, other) in [
+            (["2001:db8::1", "2001:db8::2"], "2001:db8:0:1::1"),
+            (["10.0.0.1", "::ffff:10.0.0.1"], "10.0.0.2"),
+        ] {
+            for at in 0..STRANGERS_MAX {
+                admitted.push(all.admit(ip(crowd[at % 2])).unwrap());
+            }
+            assert!(all.admit(ip(crowd[0])).is_none());
+            assert!(all.admit(ip(other)).is_some());
+        }
+        drop(admitted);
+        assert!(lock(&all.0).is_empty());
+    }
+
+    fn member(id: i32) -> Member {
+        Member {
+            node_id: NodeId::new(id),
+            directory_id: DirectoryId::new(Uuid::ZERO),
+        }
+    }
+
+    #[test]
+    fn the_oldest_connection_of_a_kind_gives_way() {
+        let nodes = Nodes::default();
+        let admit = |id, class| nodes.admit(member(id), class);
+        let mut other = admit(2, Class::Control);
+        let mut kept: Vec<_> = (0..OF_A_KIND_MAX)
+            .map(|_| admit(1, Class::Control))
+            .collect();
+        drop(kept.pop());
+        let mut last = admit(1, Class::Control);
+        let stays = Err(TryRecvError::Empty);
+        assert_eq!(kept[0].try_recv(), stays, "one had ended by itself");
+        let _one_more = admit(1, Class::Control);
+        assert_eq!(kept[0].try_recv(), Err(TryRecvError::Closed));
+        for staying in [&mut kept[1], &mut last, &mut other] {
+            assert_eq!(staying.try_recv(), stays);
+        }
+    }
+
+    #[test]
+    fn a_newer_connection_for_copies_ends_the_older_one_of_its_node() {
+        let nodes = Nodes::default();
+        let admit = |id| nodes.admit(member(id), Class::Copies);
+        let (mut older, mut other) = (admit(1), admit(2));
+        let mut newer = admit(1);
+        assert_eq!(older.try_recv(), Err(TryRecvError::Closed));
+        for staying in [&mut newer, &mut other] {
+            assert_eq!(staying.try_recv(), Err(TryRecvError::Empty));
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! The first words between two nodes: who they are, and that both know the cluster's secret.
+//!
+//! ```text
+//! caller:   version u8, class u8, cluster 16 bytes (zero: none yet), node i32, directory 16 bytes,
+//!           the node it means to reach i32, nonce 16 bytes
+//! answerer: version u8, cluster 16 bytes, node i32, directory 16 bytes, nonce 16 bytes, proof 32 bytes
+//!           or: 0xff, why not
+//! caller:   proof 32 bytes
+//! ```
+//! A proof is the HMAC-SHA-256 of both hellos under the secret, with a label for each side, so that
+//! none can be used again or sent back. Without a secret (loopback only) the key is empty: the same
+//! path, and a node that has one is refused as it should be.
+//! Absent: encryption.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_io::Rng;
+use chronik_raft::{Member, read_member, write_member};
+use chronik_types::{ClusterId, NodeId, Uuid};
+use hmac::{Hmac, Mac as _};
+use sha2::Sha256;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::Class;
+use super::frame::{self, HELLO_BYTES_MAX};
+
+const VERSION: u8 = 1;
+const REFUSED: u8 = 0xff;
+const PROOF_BYTES: usize = 32;
+/// Whom a node means that knows an address and no node there.
+pub(crate) const ANYBODY: NodeId = NodeId::new(-1);
+/// For the whole exchange.
+const HELLO_MAX: Duration = Duration::from_secs(5);
+
+/// What the nodes of a cluster know and nobody else.
+#[derive(Clone, Default)]
+pub(crate) struct Secret(Arc<[u8]>);
+
+impl Secret {
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        Self(bytes.into())
+    }
+
+    fn mac(&self, label: &[u8], parts: [&[u8]; 2]) -> Hmac<Sha256> {
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
+        mac.update(label);
+        for part in parts {
+            mac.update(part);
+        }
+        mac
+    }
+
+    /// Not to be guessed without the secret, whatever the source of `rng`.
+    fn nonce(&self, rng: &Rng) -> [u8; 16] {
+        let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
+        let mac = self.mac(b"nonce", [&a, &b]).finalize().into_bytes();
+        std::array::from_fn(|at| mac[at])
+    }
+}
+
+/// Never shown.
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// One end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Identity {
+    pub(crate) member: Member,
+    /// `None` before it is part of one.
+    pub(crate) cluster_id: Option<ClusterId>,
+}
+
+/// Why two nodes do not talk.
+#[derive(Debug)]
+pub(crate) enum HelloError {
+    Io(io::Error),
+    /// The other side is no node of Chronik, or of a version we do not know.
+    Malformed(DecodeError),
+    /// It does not know our secret.
+    NotProven,
+    /// We refuse, or were refused.
+    Refused(String),
+    TimedOut,
+}
+
+impl fmt::Display for HelloError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Io(error) => error.fmt(f),
+            Self::Malformed(error) => write!(f, "no node of Chronik: {error}"),
+            Self::NotProven => f.write_str("the cluster's secret is another one"),
+            Self::Refused(why) => f.write_str(why),
+            Self::TimedOut => f.write_str("no hello in time"),
+        }
+    }
+}
+
+impl From<io::Error> for HelloError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<DecodeError> for HelloError {
+    fn from(error: DecodeError) -> Self {
+        Self::Malformed(error)
+    }
+}
+
+/// Says hello as the one who connected; `to` is the node it means to reach. Returns who answered.
+pub(crate) async fn introduce(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    me: Identity,
+    to: NodeId,
+    class: Class,
+    secret: &Secret,
+    rng: &Rng,
+) -> Result<Identity, HelloError> {
+    in_time(async {
+        let mut hello = Writer::default();
+        hello.u8(VERSION);
+        hello.u8(class.code());
+        write_identity(&mut hello, me);
+        hello.node(to);
+        hello.bytes.extend(secret.nonce(rng));
+        let hello = hello.bytes;
+        frame::write(stream, &hello).await?;
+        let answer = frame::read(stream, HELLO_BYTES_MAX).await?;
+        if answer.first() == Some(&REFUSED) {
+            return Err(HelloError::Refused(
+                String::from_utf8_lossy(&answer[1..]).into_owned(),
+            ));
+        }
+        let (said, proof) = answer
+            .split_at_checked(answer.len().saturating_sub(PROOF_BYTES))
+            .ok_or(DecodeError::Truncated)?;
+        let mut r = Reader::new(said);
+        check_version(r.u8()?)?;
+        let peer = read_identity(&mut r)?;
+        r.take(16)?;
+        r.end()?;
+        secret
+            .mac(b"answerer", [&hello, said])
+            .verify_slice(proof)
+            .map_err(|_| HelloError::NotProven)?;
+        let proof = secret
+            .mac(b"caller", [&hello, said])
+            .finalize()
+            .into_bytes();
+        frame::write(stream, &proof).await?;
+        Ok(peer)
+    })
+    .await
+}
+
+/// Answers a hello. Returns who called, and what for.
+pub(crate) async fn welcome(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    me: Identity,
+    secret: &Secret,
+    rng: &Rng,
+) -> Result<(Identity, Class), HelloError> {
+    in_time(async {
+        let hello = frame::read(stream, HELLO_BYTES_MAX).await?;
+        let (peer, to, class) = read_hello(&hello)?;
+        if let Err(why) = check(me, peer, to, class) {
+            let mut refusal = vec![REFUSED];
+            refusal.extend(why.as_bytes());
+            frame::write(stream, &refusal).await?;
+            return Err(HelloError::Refused(why));
+        }
+        let mut said = Writer::default();
+        said.u8(VERSION);
+        write_identity(&mut said, me);
+        said.bytes.extend(secret.nonce(rng));
+        let said = said.bytes;
+        let proof = secret.mac(b"answerer", [&hello, &said]).finalize();
+        frame::write(stream, &[&said[..], &proof.into_bytes()].concat()).await?;
+        let proof = frame::read(stream, HELLO_BYTES_MAX).await?;
+        secret
+            .mac(b"caller", [&hello, &said])
+            .verify_slice(&proof)
+            .map_err(|_| HelloError::NotProven)?;
+        Ok((peer, class))
+    })
+    .await
+}
+
+async fn in_time<T>(
+    exchange: impl Future<Output = Result<T, HelloError>>,
+) -> Result<T, HelloError> {
+    tokio::time::timeout(HELLO_MAX, exchange)
+        .await
+        .unwrap_or(Err(HelloError::TimedOut))
+}
+
+/// What does not belong together is told why, before any proof: it is no secret.
+fn check(me: Identity, peer: Identity, to: NodeId, class: Class) -> Result<(), String> {
+    let own = me.member.node_id;
+    if to != own && to != ANYBODY {
+        return Err(format!("this is node {own}, not node {to}"));
+    }
+    if peer.member.node_id == own && peer.member != me.member {
+        return Err(format!(
+            "two nodes claim to be node {own}: directories {} and {}",
+            me.member.directory_id, peer.member.directory_id
+        ));
+    }
+    match (me.cluster_id, peer.cluster_id) {
+        // Voters must be able to talk about which cluster it is to be.
+        (Some(ours), Some(theirs)) if ours != theirs && class != Class::Control => Err(format!(
+            "node {own} is in another cluster than node {}: {ours}, not {theirs}",
+            peer.member.node_id
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Class), DecodeError> {
+    let mut r = Reader::new(hello);
+    check_version(r.u8()?)?;
+    let class = Class::from_code(r.u8()?).ok_or(DecodeError::Invalid {
+        what: "a connection's class",
+    })?;
+    let peer = read_identity(&mut r)?;
+    let to = r.node()?;
+    r.take(16)?;
+    r.end()?;
+    Ok((peer, to, class))
+}
+
+fn check_version(version: u8) -> Result<(), DecodeError> {
+    if version == VERSION {
+        return Ok(());
+    }
+    Err(DecodeError::UnsupportedVersion {
+        what: "a hello between nodes",
+        version,
+        newest: VERSION,
+    })
+}
+
+fn write_identity(w: &mut Writer, identity: Identity) {
+    w.uuid(identity.cluster_id.map_or(Uuid::ZERO, ClusterId::get));
+    write_member(w, &identity.member);
+}
+
+fn read_identity(r: &mut Reader<'_>) -> Result<Identity, DecodeError> {
+    let cluster = r.uuid()?;
+    Ok(Identity {
+        cluster_id: (!cluster.is_zero()).then(|| ClusterId::new(cluster)),
+        member: read_member(r)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::DirectoryId;
+
+    use super::*;
+
+    fn identity(node: i32, directory: u8, cluster: Option<u8>) -> Identity {
+        let uuid = |byte| Uuid::from_bytes([byte; 16]);
+        Identity {
+            member: Member {
+                node_id: NodeId::new(node),
+                directory_id: DirectoryId::new(uuid(directory)),
+            },
+            cluster_id: cluster.map(|byte| ClusterId::new(uuid(byte))),
+        }
+    }
+
+    /// What the caller and the answerer make of each other.
+    async fn meet(
+        caller: (Identity, &str),
+        answerer: (Identity, &str),
+        to: i32,
+    ) -> (Result<Identity, String>, Result<Identity, String>) {
+        let (mut a, mut b) = tokio::io::duplex(4096);
+        let rng = Rng::seeded(1);
+        let (ours, theirs) = (
+            Secret::new(caller.1.as_bytes()),
+            Secret::new(answerer.1.as_bytes()),
+        );
+        let calling = async {
+            let said = introduce(
+                &mut a,
+                caller.0,
+                NodeId::new(to),
+                Class::Append,
+                &ours,
+                &rng,
+            )
+            .await;
+            drop(a);
+            said.map_err(|error| error.to_string())
+        };
+        let answering = async {
+            let heard = welcome(&mut b, answerer.0, &theirs, &rng).await;
+            drop(b);
+            heard
+                .map(|(peer, _)| peer)
+                .map_err(|error| error.to_string())
+        };
+        tokio::join!(calling, answering)
+    }
+
+    #[tokio::test]
+    async fn nodes_with_the_same_secret_know_each_other() {
+        let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, None));
+        let (called, answered) = meet((one, "s"), (two, "s"), 2).await;
+        assert_eq!((called.unwrap(), answered.unwrap()), (two, one));
+    }
+
+    #[tokio::test]
+    async fn another_secret_proves_nothing_on_either_side() {
+        let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, Some(9)));
+        for secrets in [("s", "t"), ("", "t"), ("s", "")] {
+            let (called, answered) = meet((one, secrets.0), (two, secrets.1), 2).await;
+            assert_eq!(called.unwrap_err(), "the cluster's secret is another one");
+            assert!(answered.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn what_does_not_belong_together_is_told_why() {
+        let two = identity(2, 2, Some(9));
+        for (caller, to, why) in [
+            (identity(1, 1, Some(9)), 3, "this is node 2, not node 3"),
+            (identity(2, 5, Some(9)), 2, "two nodes claim to be node 2"),
+            (identity(1, 1, Some(8)), 2, "node 2 is in another cluster"),
+        ] {
+            let (called, answered) = meet((caller, "s"), (two, "s"), to).await;
+            assert!(called.unwrap_err().contains(why), "{why}");
+            assert!(answered.unwrap_err().contains(why), "{why}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stranger_is_not_answered() {
+        let secret = Secret::default();
+        let (mut a, mut b) = tokio::io::duplex(4096);
+        frame::write(&mut a, b"GET / HTTP/1.1").await.unwrap();
+        let heard = welcome(&mut b, identity(1, 1, None), &secret, &Rng::seeded(1)).await;
+        assert!(matches!(heard, Err(HelloError::Malformed(_))));
+    }
+}

@@ -1,0 +1,306 @@
+//! This node's connections to others: made on first use, and again after they broke.
+//!
+//! Absent: trying again. Raft and the callers of the controller know better when that makes sense.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_io::{Clock, Rng};
+use chronik_raft::{
+    Address, Member, RpcClass, RpcKind, Transport, TransportError, TransportFuture,
+};
+use chronik_types::{ClusterId, DirectoryId, NodeId};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{oneshot, watch};
+
+use super::link::{self, Message, Outbox};
+use super::reachability::Contacts;
+use super::{Class, Identity, Key, Secret};
+
+/// The listener under which a broker registers its address for other nodes. Names of clients'
+/// listeners are in capitals.
+pub(crate) const LISTENER: &str = "chronik.internal";
+
+/// Who calls.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) member: Member,
+    pub(super) cluster_id: watch::Receiver<Option<ClusterId>>,
+    pub(super) secret: Secret,
+    pub(super) rng: Rng,
+    pub(super) contacts: Arc<Contacts>,
+}
+
+impl Caller {
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            member: self.member,
+            cluster_id: *self.cluster_id.borrow(),
+        }
+    }
+}
+
+/// See the module's documentation.
+pub(crate) struct Peers {
+    caller: Caller,
+    links: Mutex<BTreeMap<(NodeId, String, Class), Outbox>>,
+    addresses: RwLock<Addresses>,
+}
+
+/// Where nodes listen for others.
+#[derive(Default)]
+struct Addresses {
+    /// As the metadata has them, and with which directory.
+    registered: BTreeMap<NodeId, (DirectoryId, String)>,
+    /// Where a directory said that it is, since it last registered.
+    told: BTreeMap<Member, String>,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Peers of {}", self.caller.member)
+    }
+}
+
+impl Peers {
+    pub(crate) fn new(
+        member: Member,
+        cluster_id: watch::Receiver<Option<ClusterId>>,
+        secret: Secret,
+        rng: Rng,
+        clock: Clock,
+    ) -> Self {
+        Self {
+            caller: Caller {
+                member,
+                cluster_id,
+                secret,
+                rng,
+                contacts: Arc::new(Contacts::new(clock)),
+            },
+            links: Mutex::default(),
+            addresses: RwLock::default(),
+        }
+    }
+
+    /// Nodes that have gone so lately that others may not have taken over from them yet.
+    pub(crate) fn just_gone(&self) -> BTreeSet<NodeId> {
+        self.caller.contacts.just_gone()
+    }
+
+    /// A node has connected to this one.
+    pub(crate) fn note_begun(&self, node: NodeId) {
+        self.caller.contacts.begun(node);
+    }
+
+    /// A node's connection to this one has ended.
+    pub(crate) fn note_ended(&self, node: NodeId) {
+        self.caller.contacts.ended(node);
+    }
+
+    /// Takes over where brokers say that they are. Connections to where they were end.
+    pub(crate) fn set_addresses(&self, image: &MetadataImage) {
+        let registered = image.brokers().filter_map(|broker| {
+            let listener = broker.listener(LISTENER)?;
+            let host = match listener.host.contains(':') {
+                true => format!("[{}]", listener.host),
+                false => listener.host.clone(),
+            };
+            let address = format!("{host}:{}", listener.port);
+            Some((broker.node, (broker.directory_id, address)))
+        });
+        let registered: BTreeMap<_, _> = registered.collect();
+        let addresses = self.addresses.write();
+        let mut addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut addresses.registered, registered.clone());
+        let is_same = |node: NodeId| before.get(&node) == registered.get(&node);
+        addresses.told.retain(|member, _| is_same(member.node_id));
+        let has_left = |node: NodeId, address: &String| {
+            let was = before.get(&node).map(|(_, address)| address);
+            let is = registered.get(&node).map(|(_, address)| address);
+            was == Some(address) && is != was
+        };
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|(node, address, _), _| !has_left(*node, address));
+    }
+
+    /// Where another node listens for nodes, if it has registered.
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
+        let addresses = self.addresses.read();
+        let addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        let registered = addresses.registered.get(&node);
+        registered.map(|(_, address)| address.clone())
+    }
+
+    /// Where a member listens for nodes, if it has told: another directory of the same node may be
+    /// on another machine.
+    pub(crate) fn address_of(&self, member: &Member) -> Option<String> {
+        let addresses = self.addresses.read();
+        let addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        let registered = addresses.registered.get(&member.node_id);
+        let registered = registered.filter(|(directory, _)| *directory == member.directory_id);
+        let told = addresses.told.get(member);
+        told.or_else(|| registered.map(|(_, address)| address))
+            .cloned()
+    }
+
+    /// A member that nobody reaches says where it is.
+    pub(crate) fn note_address(&self, member: Member, address: String) {
+        let addresses = self.addresses.write();
+        let mut addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        addresses.told.insert(member, address);
+    }
+
+    /// Sends a message at once, after those sent before it; the future waits for the answer.
+    pub(crate) fn call(
+        &self,
+        node: NodeId,
+        address: &str,
+        class: Class,
+        key: Key,
+        body: Bytes,
+    ) -> TransportFuture {
+        let (reply, answer) = oneshot::channel();
+        let message = Message { key, body, reply };
+        let sent = self.send(node, address, class, message);
+        Box::pin(async move {
+            sent?;
+            answer.await.unwrap_or_else(|_| {
+                let why = "the connection broke".to_owned();
+                Err(TransportError::Interrupted(why))
+            })
+        })
+    }
+
+    /// Ends the connections of a class to a node: whoever waits there is told so, and the next
+    /// message makes a new one.
+    pub(crate) fn hang_up(&self, node: NodeId, class: Class) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|(other, _, of), _| (*other, *of) != (node, class));
+    }
+
+    /// Ends all connections: they were made in the name of a cluster that this node has left, and are
+    /// not believed any more.
+    pub(crate) fn hang_up_all(&self) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.clear();
+    }
+
+    fn send(
+        &self,
+        node: NodeId,
+        address: &str,
+        class: Class,
+        message: Message,
+    ) -> Result<(), TransportError> {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (node, address.to_owned(), class);
+        let mut message = message;
+        if let Some(outbox) = links.get(&key) {
+            match outbox.try_send(message) {
+                Ok(()) => return Ok(()),
+                Err(TrySendError::Full(_)) => {
+                    let why = "too much waits to be sent".to_owned();
+                    return Err(TransportError::Unreachable(why));
+                }
+                Err(TrySendError::Closed(unsent)) => {
+                    message = unsent;
+                    if class == Class::Heartbeat {
+                        // Entries may wait for a disk over there. Where heartbeats got no answer
+                        // either, it is the network, and their connection may be dead as well.
+                        links.retain(|(other, _, of), _| *other != node || *of != Class::Append);
+                    }
+                }
+            }
+        }
+        links.retain(|_, outbox| !outbox.is_closed());
+        let outbox = link::open(self.caller.clone(), node, address.to_owned(), class);
+        // A new channel takes the first message.
+        let _ = outbox.try_send(message);
+        links.insert(key, outbox);
+        Ok(())
+    }
+}
+
+impl Transport for Peers {
+    fn call(
+        &self,
+        to: &Member,
+        address: &Address,
+        class: RpcClass,
+        kind: RpcKind,
+        message: Bytes,
+    ) -> TransportFuture {
+        // What it joined with is a hint for the first contact.
+        let told = self.address_of(to);
+        Self::call(
+            self,
+            to.node_id,
+            told.as_ref().unwrap_or(&address.0),
+            class.into(),
+            Key::Raft(kind),
+            message,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_io::net;
+    use chronik_types::Uuid;
+
+    use super::*;
+    use crate::peer::{ANYBODY, frame, hello};
+
+    fn identity(node: i32) -> Identity {
+        Identity {
+            member: Member {
+                node_id: NodeId::new(node),
+                directory_id: DirectoryId::new(Uuid::from_bytes([1; 16])),
+            },
+            cluster_id: None,
+        }
+    }
+
+    /// A node that answers one message with its own id.
+    async fn node(id: i32) -> String {
+        let listener = net::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let (secret, rng) = (Secret::default(), Rng::seeded(1));
+            let met = handshake::welcome(&mut socket, identity(id), &secret, &rng).await;
+            met.unwrap();
+            let request = frame::read_request(&mut socket).await.unwrap();
+            let answer = frame::Reply {
+                correlation: request.correlation,
+                result: Ok(vec![Bytes::from(id.to_string())]),
+            };
+            frame::write_answer(&mut socket, &answer).await.unwrap();
+            // Open until the caller has read.
+            let _ = frame::read_request(&mut socket).await;
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn nodes_that_are_known_by_address_alone_are_asked_side_by_side() {
+        let (_, cluster_id) = watch::channel(None);
+        let me = identity(9).member;
+        let (rng, clock) = (Rng::seeded(2), Clock::real());
+        let peers = Peers::new(me, cluster_id, Secret::default(), rng, clock);
+        let addresses = [node(1).await, node(2).await];
+        let calls = addresses.map(|address| {
+            let (class, key) = (Class::Control, Key::Introduce);
+            peers.call(ANYBODY, &address, class, key, Bytes::new())
+        });
+        let mut answers = Vec::new();
+        for call in calls {
+            answers.push(call.await.unwrap());
+        }
+        assert_eq!(answers, ["1", "2"]);
+    }
+}

@@ -1,0 +1,10 @@
+//! The partitions on this node: batch validation, appends, reads, and replication to followers.
+//!
+//! Absent: calls to the controller. ISR changes are queued here and sent by `tasks::alter_partition`.
+
+pub(crate) mod error_code;
+pub(crate) mod high_watermark_checkpoint;
+pub(crate) mod manager;
+pub(crate) mod partition;
+pub(crate) mod replication;
+pub(crate) mod validator;

@@ -1,0 +1,256 @@
+//! What this node knows to be committed, kept for its next start.
+//!
+//! A leader that comes back while nobody else is in sync cannot learn from others what is committed;
+//! it shows at least what it had shown. One small text file for all partitions, written some seconds
+//! after something was committed and at a stop:
+//!
+//! ```text
+//! 1                                            the format's version
+//! 2                                            how many lines follow
+//! <topic id> <partition> <offset> <epoch>      everything below `offset` is committed; the record
+//! …                                            before it was written in `epoch`
+//! ```
+//!
+//! It is never synced: an old or missing file only means that less is known. A line counts only if the
+//! log has that very record, since a log may have been cut after the line was written.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_io::{Env, task};
+use chronik_log::PartitionLog;
+use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use tokio::sync::Notify;
+
+use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::Key;
+
+const FILE: &str = "high-watermarks";
+const VERSION: &str = "1";
+/// A line has at most 90 bytes: enough for a million partitions.
+const FILE_BYTES_MAX: usize = 128 << 20;
+
+/// Up to where a log is committed (exclusive), and the epoch of the record before.
+type Known = (Offset, LeaderEpoch);
+
+/// See the module's documentation.
+pub(crate) struct HighWatermarks {
+    env: Env,
+    path: PathBuf,
+    /// `replica.high.watermark.checkpoint.interval.ms`
+    interval: Duration,
+    /// From before the last start, until this process knows better.
+    before: Mutex<BTreeMap<Key, Known>>,
+    /// Held from the look at what is committed until the file has it. At a stop `keep` may still be
+    /// writing, and what it saw is older.
+    writing: Mutex<()>,
+    has_moved: AtomicBool,
+    moved: Notify,
+}
+
+impl HighWatermarks {
+    /// Reads what an earlier process left in the data directory `dir`.
+    pub(crate) fn read(env: Env, dir: PathBuf, interval: Duration) -> Self {
+        let path = dir.join(FILE);
+        let text = env.disk.open(&path, OpenMode::Read).and_then(|file| {
+            let len = usize::try_from(file.len()?).unwrap_or(FILE_BYTES_MAX);
+            read_up_to(file.as_ref(), 0, len.min(FILE_BYTES_MAX))
+        });
+        let before = match text {
+            Ok(text) => parse(&text).unwrap_or_else(|| {
+                tracing::debug!(path = %path.display(), "not a whole file: taken for none");
+                BTreeMap::new()
+            }),
+            Err(error) => {
+                if error.kind() != io::ErrorKind::NotFound {
+                    tracing::debug!(path = %path.display(), %error, "taken for none");
+                }
+                BTreeMap::new()
+            }
+        };
+        Self {
+            env,
+            path,
+            interval,
+            before: Mutex::new(before),
+            writing: Mutex::default(),
+            has_moved: AtomicBool::new(false),
+            moved: Notify::new(),
+        }
+    }
+
+    /// What was known of a log that this node begins to lead; told once. Followers learn it from their
+    /// leader, and must not hold on to what an unclean election has ended.
+    pub(crate) fn take(&self, log: &PartitionLog) -> Offset {
+        let key = (log.key().topic_id, log.key().partition);
+        let mut before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((offset, epoch)) = before.remove(&key) else {
+            return Offset::ZERO;
+        };
+        drop(before);
+        match log.epoch_at(Offset::new(offset.get() - 1)) {
+            Some(held) if held == epoch && offset <= log.offsets().log_end => offset,
+            _ => Offset::ZERO,
+        }
+    }
+
+    /// A high watermark moved.
+    pub(crate) fn on_moved(&self) {
+        if !self.has_moved.load(Ordering::Relaxed) && !self.has_moved.swap(true, Ordering::Relaxed)
+        {
+            self.moved.notify_one();
+        }
+    }
+
+    /// Writes the file again and again, while there is something to write.
+    pub(crate) async fn keep(self: Arc<Self>, replicas: Arc<ReplicaManager>) {
+        let clock = &self.env.clock;
+        loop {
+            self.moved.notified().await;
+            clock.sleep_until(clock.now() + self.interval).await;
+            // With many partitions it takes milliseconds, which no request should wait for.
+            let (this, replicas) = (Arc::clone(&self), Arc::clone(&replicas));
+            task::blocking(move || this.write(&replicas)).await;
+        }
+    }
+
+    /// Writes it now, into the page cache.
+    pub(crate) fn write(&self, replicas: &ReplicaManager) {
+        self.replace(|| {
+            self.has_moved.store(false, Ordering::Relaxed);
+            self.known(replicas)
+        });
+    }
+
+    /// What is committed now, and what earlier processes knew of partitions that say nothing yet.
+    fn known(&self, replicas: &ReplicaManager) -> BTreeMap<Key, Known> {
+        let before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = before.clone();
+        drop(before);
+        known.retain(|(topic, partition), _| replicas.logs().get(*topic, *partition).is_some());
+        known.extend(replicas.all().into_iter().filter_map(|partition| {
+            let offset = partition.high_watermark();
+            let last = (offset > Offset::ZERO).then(|| Offset::new(offset.get() - 1))?;
+            let epoch = partition.log.epoch_at(last)?;
+            Some((partition.key(), (offset, epoch)))
+        }));
+        known
+    }
+
+    /// Replaces the file by what `look` finds. One writer after the other, each with its own look.
+    fn replace(&self, look: impl FnOnce() -> BTreeMap<Key, Known>) {
+        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let text = format(&look());
+        let write = || {
+            let disk = &self.env.disk;
+            let temporary = self.path.with_extension("tmp");
+            let file = disk.open(&temporary, OpenMode::CreateOrOpen)?;
+            file.set_len(0)?;
+            file.write_at(&[Bytes::from(text)], 0)?;
+            disk.rename(&temporary, &self.path)
+        };
+        if let Err(error) = write() {
+            // A full disk; whoever writes records is told of it.
+            tracing::debug!(path = %self.path.display(), %error, "high watermarks are not written");
+        }
+    }
+}
+
+fn format(known: &BTreeMap<Key, Known>) -> String {
+    let mut text = format!("{VERSION}\n{}\n", known.len());
+    for ((topic, partition), (offset, epoch)) in known {
+        text += &format!("{topic} {partition} {offset} {epoch}\n");
+    }
+    text
+}
+
+/// `None` for anything but a whole file of this version.
+fn parse(text: &[u8]) -> Option<BTreeMap<Key, Known>> {
+    let text = std::str::from_utf8(text).ok()?.strip_suffix('\n')?;
+    let (version, rest) = text.split_once('\n')?;
+    let (count, lines) = rest.split_once('\n').unwrap_or((rest, ""));
+    let known: Option<BTreeMap<Key, Known>> = lines.lines().map(parse_line).collect();
+    let known = known?;
+    (version == VERSION && count.parse() == Ok(known.len())).then_some(known)
+}
+
+fn parse_line(line: &str) -> Option<(Key, Known)> {
+    let mut words = line.split(' ');
+    let topic = TopicId::new(words.next()?.parse().ok()?);
+    let partition = PartitionId::new(words.next()?.parse().ok()?);
+    let offset = words.next()?.parse().ok().filter(|offset| *offset > 0)?;
+    let epoch = words.next()?.parse().ok()?;
+    let known = (Offset::new(offset), LeaderEpoch::new(epoch));
+    words
+        .next()
+        .is_none()
+        .then_some(((topic, partition), known))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicI64;
+
+    use chronik_io::fs::RealDisk;
+    use chronik_io::{Clock, Exit, Rng};
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_file_reads_back_and_a_part_of_it_does_not() {
+        let known = |partition, offset, epoch| {
+            let topic = TopicId::new(Uuid::from_bytes([7; 16]));
+            let known = (Offset::new(offset), LeaderEpoch::new(epoch));
+            ((topic, PartitionId::new(partition)), known)
+        };
+        let all = BTreeMap::from([known(0, 12, 0), known(1, 7_000_000_000, 3)]);
+        let text = format(&all);
+        assert_eq!(parse(text.as_bytes()), Some(all));
+        for end in 0..text.len() {
+            assert_eq!(parse(&text.as_bytes()[..end]), None, "{end} bytes");
+        }
+        let none = BTreeMap::new();
+        assert_eq!(parse(format(&none).as_bytes()), Some(none));
+        assert_eq!(parse(text.replacen('1', "2", 1).as_bytes()), None);
+        assert_eq!(parse(&vec![0; text.len()]), None);
+    }
+
+    #[test]
+    fn who_writes_the_file_finds_in_it_what_the_writer_before_saw() {
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env {
+            disk: Arc::new(RealDisk::new()),
+            clock: Clock::real(),
+            rng: Rng::from_entropy(),
+            exit: Exit::with(|_, _| {}),
+        };
+        let read = || HighWatermarks::read(env.clone(), dir.path().to_owned(), Duration::ZERO);
+        let up_to = |offset| {
+            let key = (TopicId::new(Uuid::ZERO), PartitionId::new(0));
+            BTreeMap::from([(key, (Offset::new(offset), LeaderEpoch::new(0)))])
+        };
+        let file = read();
+        file.replace(|| up_to(1));
+        let committed = AtomicI64::new(1);
+        let write_often = || {
+            for _ in 0..100 {
+                file.replace(|| {
+                    let before = committed.fetch_add(1, Ordering::Relaxed);
+                    assert_eq!(read().before.into_inner().unwrap(), up_to(before));
+                    up_to(before + 1)
+                });
+            }
+        };
+        std::thread::scope(|threads| {
+            threads.spawn(write_often);
+            threads.spawn(write_often);
+        });
+    }
+}

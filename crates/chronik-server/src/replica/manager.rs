@@ -1,0 +1,253 @@
+//! Which partitions this node holds, and their fate when metadata changes.
+//!
+//! Follows the metadata image: creates, leads, follows, retires and deletes partitions as it says;
+//! nothing here decides. The journal calls back with durable positions. Keeps I3: a partition is led
+//! or followed only as a registration says that was made after this process registered. What an
+//! earlier life was told may rest on a longer log than this one's.
+//!
+//! - `roles`: opens logs, and leads or follows. - `configs`: what is set for topics and brokers.
+//! - `deletions`: what is no more, lies elsewhere, or is damaged.
+//!
+//! Absent: copying (`replication`), the wire.
+
+mod configs;
+mod deletions;
+mod roles;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+
+use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
+use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
+use chronik_types::{Incarnation, NodeId, Offset, PartitionId, TopicId, Uuid};
+
+use crate::replica::partition::{Partition, PartitionError};
+use crate::replica::replication::fetcher::Fetchers;
+use crate::replica::replication::{Key, Replication};
+use crate::settings::NodeConfig;
+use crate::telemetry::topic_metrics::Traffic;
+
+/// See the module's documentation.
+pub(crate) struct ReplicaManager {
+    node: NodeId,
+    logs: LogManager,
+    config: Arc<NodeConfig>,
+    replication: Arc<Replication>,
+    fetchers: Fetchers,
+    /// Drawn by this process at its start.
+    incarnation_id: Uuid,
+    /// Whether the metadata knows this process.
+    is_registered: AtomicBool,
+    /// See [`Self::owes_class`].
+    owes_class: AtomicBool,
+    partitions: RwLock<BTreeMap<Key, Arc<Partition>>>,
+    /// Partitions that this node should hold and whose logs cannot be opened.
+    unopened: RwLock<BTreeSet<Key>>,
+    traffic: Traffic,
+}
+
+impl ReplicaManager {
+    pub(crate) fn new(
+        logs: LogManager,
+        config: Arc<NodeConfig>,
+        replication: Arc<Replication>,
+        fetchers: Fetchers,
+        incarnation_id: Uuid,
+    ) -> Arc<Self> {
+        let manager = Arc::new(Self {
+            node: replication.node,
+            logs,
+            config,
+            replication,
+            fetchers,
+            incarnation_id,
+            is_registered: AtomicBool::new(false),
+            owes_class: AtomicBool::new(false),
+            partitions: RwLock::default(),
+            unopened: RwLock::default(),
+            traffic: Traffic::default(),
+        });
+        manager.logs.set_listener(Arc::<Self>::downgrade(&manager));
+        manager
+            .logs
+            .set_stable_offsets(Arc::<Self>::downgrade(&manager));
+        manager
+    }
+
+    /// The logs under the partitions.
+    pub(crate) fn logs(&self) -> &LogManager {
+        &self.logs
+    }
+
+    /// What went through this node, by topic.
+    pub(crate) fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    /// What the partitions share for their replication.
+    pub(crate) fn replication(&self) -> &Replication {
+        &self.replication
+    }
+
+    /// By this the metadata tells this process from an earlier one of the same node.
+    pub(crate) fn incarnation_id(&self) -> Uuid {
+        self.incarnation_id
+    }
+
+    /// This process's life, once the metadata has it.
+    pub(crate) fn life(&self, image: &MetadataImage) -> Option<Incarnation> {
+        let registered = image.broker(self.node)?;
+        (registered.incarnation_id == self.incarnation_id).then_some(registered.incarnation)
+    }
+
+    /// Nothing is copied from other nodes any more.
+    pub(crate) fn stop_copying(&self) {
+        self.fetchers.stop();
+    }
+
+    /// Looks after leaders whose followers have been silent, for ever.
+    pub(crate) async fn watch_deadlines(self: Arc<Self>) {
+        loop {
+            for (topic, partition) in self
+                .replication
+                .deadlines
+                .due(&self.replication.clock)
+                .await
+            {
+                if let Ok(partition) = self.get(topic, partition) {
+                    partition.look_at_followers();
+                }
+            }
+        }
+    }
+
+    /// A partition that this node holds; `Offline` for one whose log cannot be opened, `Unknown`
+    /// also for one that lies elsewhere.
+    pub(crate) fn get(
+        &self,
+        topic: TopicId,
+        partition: PartitionId,
+    ) -> Result<Arc<Partition>, PartitionError> {
+        let key = (topic, partition);
+        let held = self
+            .partitions
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&key)
+            .cloned();
+        held.ok_or_else(|| {
+            let unopened = self.unopened.read().unwrap_or_else(PoisonError::into_inner);
+            if unopened.contains(&key) {
+                PartitionError::Offline
+            } else {
+                PartitionError::Unknown
+            }
+        })
+    }
+
+    /// All partitions held, by topic id and number.
+    pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
+        self.partitions
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .cloned()
+            .collect()
+    }
+
+    /// Carries out what changed. Called in the order of the metadata log.
+    pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
+        let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
+        // Durably gone before a topic of the same name takes the directory.
+        self.delete_logs(gone).await;
+        let life = self.life(image);
+        let was_registered = self.is_registered.swap(life.is_some(), Ordering::AcqRel);
+        if !delta.brokers.is_empty() {
+            self.replication.set_brokers(image, was_registered);
+        }
+        let mut changed: Vec<(&TopicImage, PartitionId)> = Vec::new();
+        let is_first_of_life = life.is_some() && !was_registered;
+        if is_first_of_life {
+            self.delete_strays(image).await;
+            for topic in image.topics() {
+                changed.extend(topic.partitions().map(|(partition, _)| (topic, partition)));
+            }
+        } else {
+            for (id, change) in &delta.topics {
+                // Deleted ones are in the image no more.
+                if let Some(topic) = image.topic_by_id(*id) {
+                    let partitions = change.partitions.iter();
+                    changed.extend(partitions.map(|partition| (topic, *partition)));
+                }
+            }
+        }
+        if life.is_some() {
+            self.give_up_moved(&changed, was_registered).await;
+        }
+        for (topic, partition) in changed {
+            self.apply_partition(image, topic, partition, life).await;
+        }
+        if !delta.brokers.is_empty() {
+            for partition in self.all() {
+                partition.look_at_followers();
+            }
+        }
+        if is_first_of_life {
+            // A log may have its class from a configuration that is gone, and so in no delta.
+            return self.apply_configs(image).await;
+        }
+        for resource in &delta.configs {
+            match resource {
+                ConfigResource::Topic(name) => {
+                    if let Some(topic) = image.topic(name.as_str()) {
+                        self.apply_config(image, topic).await;
+                    }
+                }
+                ConfigResource::ClusterDefault => self.apply_configs(image).await,
+                ConfigResource::Broker(node) if *node == self.node => {
+                    self.apply_configs(image).await;
+                }
+                ConfigResource::Broker(_)
+                | ConfigResource::Group(_)
+                | ConfigResource::ClientMetrics(_) => {}
+            }
+        }
+    }
+
+    fn unopened_mut(&self) -> RwLockWriteGuard<'_, BTreeSet<Key>> {
+        self.unopened
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for ReplicaManager {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReplicaManager")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
+impl DurableListener for ReplicaManager {
+    fn on_durable(&self, advanced: &[(Arc<PartitionLog>, Offset)]) {
+        for (log, end) in advanced {
+            let key = log.key();
+            if let Ok(partition) = self.get(key.topic_id, key.partition) {
+                partition.on_durable(*end);
+            }
+        }
+    }
+}
+
+impl StableOffsets for ReplicaManager {
+    fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        let key = log.key();
+        let partition = self.get(key.topic_id, key.partition).ok()?;
+        Some(partition.high_watermark())
+    }
+}

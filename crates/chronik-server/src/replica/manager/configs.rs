@@ -1,0 +1,73 @@
+//! Gives logs and partitions what configurations say of them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_controller::{MetadataImage, TopicImage};
+use chronik_types::Durability;
+
+use super::ReplicaManager;
+use crate::replica::partition::Partition;
+use crate::settings::broker::BrokerSettings;
+use crate::settings::topic::{log_config, produce_rules};
+
+impl ReplicaManager {
+    /// What a broker's configurations say counts for its logs, and for what topics do not say
+    /// themselves.
+    pub(crate) async fn apply_configs(&self, image: &MetadataImage) {
+        self.owes_class.store(false, Ordering::Relaxed);
+        let config = &*self.config;
+        let upkeep = BrokerSettings { image, config }.log_upkeep();
+        self.logs.set_upkeep(upkeep);
+        for topic in image.topics() {
+            self.apply_config(image, topic).await;
+        }
+    }
+
+    /// What is set for a topic, or else for its brokers, counts for its partitions.
+    pub(super) async fn apply_config(&self, image: &MetadataImage, topic: &TopicImage) {
+        let config = log_config(image, &self.config, &topic.name);
+        let class = image.durability(&topic.name);
+        for (id, told) in topic.partitions() {
+            let Ok(partition) = self.get(topic.id, id) else {
+                continue;
+            };
+            partition.log.set_config(config.clone());
+            self.apply_class(&partition, class).await;
+            let rules = produce_rules(image, &self.config, topic, id);
+            partition.set_rules(Arc::new(rules), told.leader_epoch);
+            if partition.log.class() == class {
+                // Only now that its leader commits by that class.
+                partition.owe_class(None);
+            }
+            // By another class others may be in sync.
+            partition.look_at_followers();
+        }
+    }
+
+    /// Whether a log could not be given its class, as on a full disk: [`Self::apply_configs`] tries again.
+    pub(crate) fn owes_class(&self) -> bool {
+        self.owes_class.load(Ordering::Relaxed)
+    }
+
+    /// Returns once what was written under the old class is durable, so that the first acknowledgement
+    /// under a stronger one tells the truth.
+    async fn apply_class(&self, held: &Partition, class: Durability) {
+        if held.log.class() == class || held.log.is_offline() {
+            return;
+        }
+        let (topic, partition) = (&held.topic, held.partition);
+        match held.set_class(class).await {
+            Ok(()) => {
+                tracing::info!(event = "durability_changed", %topic, %partition, durability = %class, "the durability class changed");
+            }
+            Err(error) => {
+                self.owes_class.store(true, Ordering::Relaxed);
+                if held.owe_class(Some(class)).is_none() {
+                    tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "the durability class stays for now");
+                }
+            }
+        }
+        held.on_durable(held.log.offsets().durable_end);
+    }
+}

@@ -1,0 +1,155 @@
+//! Takes partitions and their logs away: of deleted topics, those that other nodes have now, and what is
+//! left of damaged ones.
+
+use std::sync::{Arc, PoisonError};
+
+use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
+use chronik_log::{PartitionKey, PartitionLog};
+use chronik_types::{PartitionId, TopicId, TopicName};
+
+use super::ReplicaManager;
+use crate::replica::replication::Key;
+
+impl ReplicaManager {
+    /// A deleted topic's partitions serve no more. Returns them: their logs are still there.
+    pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<Key> {
+        self.unopened_mut().retain(|(id, _)| *id != topic);
+        self.traffic.forget(topic);
+        let mut partitions = self
+            .partitions
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let first = (topic, PartitionId::new(0));
+        let last = (topic, PartitionId::new(i32::MAX));
+        let keys: Vec<Key> = partitions
+            .range(first..=last)
+            .map(|(key, _)| *key)
+            .collect();
+        for key in &keys {
+            if let Some(partition) = partitions.remove(key) {
+                partition.retire();
+            }
+        }
+        keys
+    }
+
+    /// Deletes logs of topics that are no longer in the metadata: they were deleted while this
+    /// node was away. To be called with the first image that has this process, which is newer than any
+    /// log, and before its partitions are opened: one of them may need a stray's name.
+    pub(super) async fn delete_strays(&self, image: &MetadataImage) {
+        let logs = self.logs.all();
+        let strays = logs.iter().map(|log| log.key()).filter(|key| {
+            let topic = image.topic_by_id(key.topic_id);
+            topic.is_none_or(|topic| topic.partition(key.partition).is_none())
+        });
+        let strays: Vec<Key> = strays
+            .inspect(|key| tracing::info!(event = "stray_log", topic = %key.topic, partition = %key.partition, "deleting the log of a deleted topic"))
+            .map(|key| (key.topic_id, key.partition))
+            .collect();
+        self.delete_logs(strays).await;
+    }
+
+    /// Those of the partitions that only other nodes have now serve no more, and their logs go. What the
+    /// others may lack is set aside: a log that is damaged, one that has what its leader lacked, and,
+    /// as in Kafka, whatever moved away while this node was not there. To be called only once the
+    /// metadata has this process: what it said before may not be so any more, and who has the partition
+    /// again needs its log.
+    pub(super) async fn give_up_moved(
+        &self,
+        partitions: &[(&TopicImage, PartitionId)],
+        was_registered: bool,
+    ) {
+        let (mut whole_elsewhere, mut kept) = (Vec::new(), Vec::new());
+        for (topic, id) in partitions {
+            let (key, told) = ((topic.id, *id), topic.partition(*id));
+            if told.is_none_or(|told| told.replicas.contains(&self.node)) {
+                continue;
+            }
+            let is_ahead = self.get(topic.id, *id).is_ok_and(|held| held.is_ahead());
+            self.unopened_mut().remove(&key);
+            self.retire_partition(key);
+            // None of those that are kept is being cut: its files must not be missing then.
+            match self.logs.get(topic.id, *id) {
+                Some(log) if !was_registered || is_ahead || log.is_offline() => kept.push(log),
+                Some(log) => whole_elsewhere.push(log),
+                None => {}
+            }
+        }
+        self.delete_moved(whole_elsewhere).await;
+        self.set_aside(kept).await;
+    }
+
+    async fn delete_moved(&self, moved: Vec<Arc<PartitionLog>>) {
+        let keys = moved.iter().map(|log| log.key());
+        let keys = keys.inspect(|key| tracing::info!(event = "replica_deleted", topic = %key.topic, partition = %key.partition, "other nodes have the partition now: its log here is deleted"));
+        let keys = keys.map(|key| (key.topic_id, key.partition)).collect();
+        self.delete_logs(keys).await;
+    }
+
+    /// Keeps logs for people to look at, where nobody looks for them. Together, as they are deleted.
+    async fn set_aside(&self, logs: Vec<Arc<PartitionLog>>) {
+        let mut kept = tokio::task::JoinSet::new();
+        for log in logs {
+            let manager = self.logs.clone();
+            kept.spawn(async move {
+                let PartitionKey {
+                    topic,
+                    topic_id,
+                    partition,
+                } = log.key();
+                match manager.set_aside(*topic_id, *partition).await {
+                    Ok(Some(directory)) => {
+                        tracing::warn!(event = "replica_set_aside", %topic, %partition, directory, "other nodes have the partition now and may lack what this one had: its log here is kept under another name")
+                    }
+                    Ok(None) => {}
+                    Err(error) => {
+                        tracing::error!(event = "log_not_set_aside", %topic, %partition, %error, "cannot set a log aside")
+                    }
+                }
+            });
+        }
+        while kept.join_next().await.is_some() {}
+    }
+
+    /// What is left of a damaged log goes, so that the partition is copied anew. Where the partition has
+    /// come back to this node, it is set aside: it is of an earlier time, and others may lack it.
+    pub(super) async fn forget_damaged(
+        &self,
+        key: Key,
+        topic: &TopicName,
+        told: &PartitionRegistration,
+    ) {
+        self.retire_partition(key);
+        if told.adding.contains(&self.node) {
+            let log = self.logs.get(key.0, key.1);
+            return self.set_aside(log.into_iter().collect()).await;
+        }
+        tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "a damaged log is deleted and copied anew from its leader");
+        self.delete_logs(vec![key]).await;
+    }
+
+    fn retire_partition(&self, key: Key) {
+        let held = self
+            .partitions
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&key);
+        if let Some(partition) = held {
+            partition.retire();
+        }
+    }
+
+    /// Deletes logs together, so that they share the journal's windows.
+    pub(super) async fn delete_logs(&self, keys: Vec<Key>) {
+        let mut deletions = tokio::task::JoinSet::new();
+        for (topic, partition) in keys {
+            let logs = self.logs.clone();
+            deletions.spawn(async move {
+                if let Err(error) = logs.delete(topic, partition).await {
+                    tracing::error!(event = "log_not_deleted", %topic, %partition, %error, "cannot delete a log");
+                }
+            });
+        }
+        while deletions.join_next().await.is_some() {}
+    }
+}

@@ -1,0 +1,486 @@
+//! A manager with real logs, told of changes one by one.
+
+mod copying;
+mod kept;
+
+use chronik_controller::{MetadataRecord, PartitionRegistration};
+use chronik_log::{AppendAsLeader, LogConfig, PartitionKey};
+use chronik_protocol::{BatchBuilder, Codec};
+use chronik_replication::{Acks, IsrProposal};
+use chronik_types::{Durability, ErrorCode, LeaderEpoch, PartitionEpoch, Timestamp, TopicName};
+
+use super::*;
+use crate::replica::partition::{Committed, LeadershipLost};
+use crate::testing;
+
+const NODE: NodeId = NodeId::new(1);
+const OTHER: NodeId = NodeId::new(2);
+
+fn records(name: &TopicName, id: TopicId) -> Vec<MetadataRecord> {
+    let registration = PartitionRegistration {
+        replicas: vec![NODE],
+        isr: vec![NODE],
+        leader: Some(NODE),
+        leader_epoch: LeaderEpoch::new(0),
+        ..PartitionRegistration::default()
+    };
+    let name = name.clone();
+    vec![
+        MetadataRecord::TopicCreated { id, name },
+        MetadataRecord::PartitionCreated {
+            topic: id,
+            partition: PartitionId::new(0),
+            registration,
+        },
+    ]
+}
+
+async fn manager(dir: &std::path::Path) -> Arc<ReplicaManager> {
+    testing::replica_manager(NODE, &testing::env(), dir).await
+}
+
+/// Applies one decision to both.
+async fn decide(manager: &ReplicaManager, image: &mut MetadataImage, records: Vec<MetadataRecord>) {
+    let before = image.clone();
+    testing::apply(image, records);
+    let delta = MetadataDelta::between(&before, image);
+    manager.apply(image, &delta).await;
+}
+
+#[tokio::test]
+async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_its_name_is_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let name = TopicName::new("taken").unwrap();
+    let (id, other) = (
+        TopicId::new(Uuid::from_bytes([1; 16])),
+        TopicId::new(Uuid::from_bytes([2; 16])),
+    );
+    // A log of an earlier topic of the name of which no change tells any more.
+    let key = PartitionKey {
+        topic: name.clone(),
+        topic_id: other,
+        partition: PartitionId::new(0),
+    };
+    let created = manager
+        .logs()
+        .create(key, Durability::QuorumFsync, LogConfig::default());
+    created.unwrap();
+    let mut image = MetadataImage::default();
+    decide(&manager, &mut image, records(&name, id)).await;
+    let outcome = |id| manager.get(id, PartitionId::new(0)).map(|_| ());
+    assert!(matches!(outcome(id), Err(PartitionError::Offline)));
+    assert!(matches!(outcome(other), Err(PartitionError::Unknown)));
+    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    assert!(manager.logs().get(other, PartitionId::new(0)).is_none());
+    let held = manager.get(id, PartitionId::new(0)).unwrap();
+    held.log.append(batch()).unwrap();
+}
+
+#[tokio::test]
+async fn a_log_gets_the_class_of_its_topic_at_a_start_though_no_configuration_names_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let key = PartitionKey {
+        topic: TopicName::new("unset").unwrap(),
+        topic_id: TopicId::new(Uuid::from_bytes([1; 16])),
+        partition: PartitionId::new(0),
+    };
+    let topic = records(&key.topic, key.topic_id);
+    let logs = manager.logs();
+    let log = logs.create(key, Durability::QuorumMemory, LogConfig::default());
+    let mut image = MetadataImage::default();
+    decide(&manager, &mut image, topic).await;
+    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    assert_eq!(log.unwrap().class(), Durability::QuorumFsync);
+}
+
+#[tokio::test]
+async fn what_moved_away_is_set_aside_by_a_new_process_and_deleted_by_one_that_was_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let (name, id) = (
+        TopicName::new("moved").unwrap(),
+        TopicId::new(Uuid::from_bytes([1; 16])),
+    );
+    let partition = PartitionId::new(0);
+    let led_by_other = |replicas| MetadataRecord::PartitionChanged {
+        topic: id,
+        partition,
+        registration: PartitionRegistration {
+            replicas,
+            isr: vec![OTHER],
+            leader: Some(OTHER),
+            leader_epoch: LeaderEpoch::new(1),
+            ..PartitionRegistration::default()
+        },
+    };
+    let end = || {
+        let log = manager.logs().get(id, partition);
+        log.map(|log| log.offsets().log_end)
+    };
+    let set_aside = || set_aside(dir.path());
+    let mut image = MetadataImage::default();
+    decide(&manager, &mut image, records(&name, id)).await;
+    let held = manager.get(id, partition).unwrap();
+    held.log.append(batch()).unwrap();
+    decide(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
+    assert_eq!(end(), Some(Offset::new(1)), "that may be long ago");
+    decide(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
+    assert_eq!((end(), set_aside()), (None, 1));
+    let outcome = manager.get(id, partition).map(|_| ());
+    assert!(matches!(outcome, Err(PartitionError::Unknown)));
+    decide(&manager, &mut image, vec![led_by_other(vec![OTHER, NODE])]).await;
+    assert_eq!(end(), Some(Offset::ZERO), "it begins anew");
+    let held = manager.get(id, partition).unwrap();
+    held.log.append(batch()).unwrap();
+    decide(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
+    assert_eq!((end(), set_aside()), (None, 1));
+}
+
+/// How many logs were set aside in a data directory.
+fn set_aside(dir: &std::path::Path) -> usize {
+    let entries = std::fs::read_dir(dir).unwrap();
+    let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.ends_with("-stray")).count()
+}
+
+/// This node leads a partition in an epoch, and nobody else has it.
+fn led_alone((topic, partition): Key, epoch: i32) -> MetadataRecord {
+    MetadataRecord::PartitionChanged {
+        topic,
+        partition,
+        registration: PartitionRegistration {
+            replicas: vec![NODE],
+            isr: vec![NODE],
+            leader: Some(NODE),
+            leader_epoch: LeaderEpoch::new(epoch),
+            ..PartitionRegistration::default()
+        },
+    }
+}
+
+#[tokio::test]
+async fn who_leads_on_in_the_next_epoch_answers_the_writes_of_the_one_before() {
+    // After two epochs, another node may have led in between.
+    for (epoch, outcome) in [(1, Ok(())), (2, Err(LeadershipLost))] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = manager(dir.path()).await;
+        let mut image = MetadataImage::default();
+        let led = led(&manager, &mut image).await;
+        let written = led.append(Acks::All, |log, _| log.append(batch()));
+        let committed = written.unwrap().committed;
+        let committed = committed.expect("the other one does not have it");
+        let changed = led_alone(led.key(), epoch);
+        decide(&manager, &mut image, vec![changed]).await;
+        assert_eq!(committed.await.unwrap(), outcome, "epoch {epoch}");
+    }
+}
+
+fn min_isr(topic: &TopicName, value: &str) -> MetadataRecord {
+    MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic(topic.clone()),
+        name: "min.insync.replicas".to_owned(),
+        value: Some(value.to_owned()),
+    }
+}
+
+/// Led here, with so many states before it.
+fn led_with(key: Key, isr: Vec<NodeId>, elr: Vec<NodeId>, epoch: i32) -> MetadataRecord {
+    MetadataRecord::PartitionChanged {
+        topic: key.0,
+        partition: key.1,
+        registration: PartitionRegistration {
+            replicas: vec![NODE, OTHER],
+            isr,
+            elr,
+            leader: Some(NODE),
+            leader_epoch: LeaderEpoch::new(0),
+            partition_epoch: PartitionEpoch::new(epoch),
+            ..PartitionRegistration::default()
+        },
+    }
+}
+
+/// A leader that is alone with a record that two have to have, and who waits for that.
+async fn lone_leader(
+    manager: &ReplicaManager,
+    image: &mut MetadataImage,
+) -> (Arc<Partition>, Committed) {
+    let led = led(manager, image).await;
+    decide(manager, image, vec![min_isr(&led.topic, "2")]).await;
+    let written = led.append(Acks::All, |log, _| log.append(batch()));
+    let committed = written.unwrap().committed;
+    let committed = committed.expect("the other one does not have it");
+    led.log.durable(Offset::new(1)).await;
+    led.on_durable(Offset::new(1));
+    let alone = led_with(led.key(), vec![NODE], vec![OTHER], 1);
+    decide(manager, image, vec![alone]).await;
+    (led, committed)
+}
+
+#[tokio::test]
+async fn who_leads_no_more_commits_nothing_by_rules_that_came_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let (led, committed) = lone_leader(&manager, &mut image).await;
+    // It hears of both at once.
+    let changed = led_by_other(led.key(), None);
+    let lowered = min_isr(&led.topic, "1");
+    decide(&manager, &mut image, vec![lowered, changed]).await;
+    assert_eq!(committed.await.unwrap(), Err(LeadershipLost));
+}
+
+#[tokio::test]
+async fn rules_count_with_the_replicas_in_sync_that_came_with_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let (led, mut committed) = lone_leader(&manager, &mut image).await;
+    let joined = led_with(led.key(), vec![NODE, OTHER], Vec::new(), 2);
+    let lowered = min_isr(&led.topic, "1");
+    decide(&manager, &mut image, vec![lowered, joined]).await;
+    assert!(committed.try_recv().is_err(), "the other one has nothing");
+    let alone = led_with(led.key(), vec![NODE], Vec::new(), 3);
+    decide(&manager, &mut image, vec![alone]).await;
+    assert_eq!(committed.await.unwrap(), Ok(()));
+}
+
+#[tokio::test]
+async fn who_was_added_again_does_not_hold_on_to_what_was_committed_before() {
+    for (adding, known) in [(vec![], 1), (vec![NODE], 0)] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = manager(dir.path()).await;
+        let (name, id) = (
+            TopicName::new("returned").unwrap(),
+            TopicId::new(Uuid::from_bytes([1; 16])),
+        );
+        let mut image = MetadataImage::default();
+        decide(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
+        decide(&manager, &mut image, records(&name, id)).await;
+        let held = manager.get(id, PartitionId::new(0)).unwrap();
+        let written = held.append(Acks::All, |log, _| log.append(batch()));
+        if let Some(committed) = written.unwrap().committed {
+            committed.await.unwrap().unwrap();
+        }
+        let added = MetadataRecord::PartitionChanged {
+            topic: id,
+            partition: PartitionId::new(0),
+            registration: PartitionRegistration {
+                replicas: vec![OTHER, NODE],
+                isr: vec![OTHER],
+                adding,
+                leader: Some(OTHER),
+                leader_epoch: LeaderEpoch::new(2),
+                ..PartitionRegistration::default()
+            },
+        };
+        decide(&manager, &mut image, vec![added]).await;
+        assert_eq!(held.high_watermark(), Offset::new(known));
+    }
+}
+
+fn broker(node: NodeId) -> MetadataRecord {
+    MetadataRecord::BrokerRegistered(testing::broker(node))
+}
+
+/// One record in a batch of its own.
+fn batch() -> AppendAsLeader {
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.push(0, None, Some(b"a record"), &[]).unwrap();
+    AppendAsLeader {
+        now: Timestamp::from_millis(0),
+        leader_epoch: LeaderEpoch::new(0),
+        batch: batch.build().unwrap(),
+    }
+}
+
+/// A partition that this node leads, and the other one holds too.
+async fn led(manager: &ReplicaManager, image: &mut MetadataImage) -> Arc<Partition> {
+    shared_with_other(manager, image, NODE).await
+}
+
+/// A partition of both nodes.
+async fn shared_with_other(
+    manager: &ReplicaManager,
+    image: &mut MetadataImage,
+    leader: NodeId,
+) -> Arc<Partition> {
+    let registration = PartitionRegistration {
+        replicas: vec![NODE, OTHER],
+        isr: match leader {
+            NODE => vec![NODE, OTHER],
+            leader => vec![leader],
+        },
+        leader: Some(leader),
+        leader_epoch: LeaderEpoch::new(0),
+        ..PartitionRegistration::default()
+    };
+    registered(manager, image, registration).await
+}
+
+/// The same, registered like this.
+async fn registered(
+    manager: &ReplicaManager,
+    image: &mut MetadataImage,
+    registration: PartitionRegistration,
+) -> Arc<Partition> {
+    let (name, id) = (
+        TopicName::new("led").unwrap(),
+        TopicId::new(Uuid::from_bytes([1; 16])),
+    );
+    let partition = PartitionId::new(0);
+    let begin = vec![
+        broker(NODE),
+        broker(OTHER),
+        MetadataRecord::TopicCreated { id, name },
+        MetadataRecord::PartitionCreated {
+            topic: id,
+            partition,
+            registration,
+        },
+    ];
+    decide(manager, image, begin).await;
+    manager.get(id, partition).unwrap()
+}
+
+#[tokio::test]
+async fn what_is_set_for_brokers_counts_for_the_logs_until_it_is_taken_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let default = manager.logs().upkeep().cleaner_bytes_per_second;
+    let (all, own, other) = (
+        ConfigResource::ClusterDefault,
+        ConfigResource::Broker(NODE),
+        ConfigResource::Broker(OTHER),
+    );
+    for (resource, value, counts) in [
+        (&all, Some("1000"), Some(1000)),
+        (&own, Some("2000"), Some(2000)),
+        (&other, Some("3000"), Some(2000)),
+        (&own, None, Some(1000)),
+        (&all, None, default),
+    ] {
+        let changed = MetadataRecord::ConfigChanged {
+            resource: resource.clone(),
+            name: "log.cleaner.io.max.bytes.per.second".to_owned(),
+            value: value.map(str::to_owned),
+        };
+        decide(&manager, &mut image, vec![changed]).await;
+        let upkeep = manager.logs().upkeep();
+        assert_eq!(upkeep.cleaner_bytes_per_second, counts, "{resource:?}");
+    }
+}
+
+/// Where the log ends that this node has after it led, did `what`, and the other one leads alone.
+async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEpoch>) -> Offset {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let led = led(&manager, &mut image).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    what(&led);
+    let (topic, partition) = led.key();
+    let changed = led_by_other(led.key(), unclean_epoch);
+    decide(&manager, &mut image, vec![changed]).await;
+    let held = manager.get(topic, partition).unwrap();
+    held.log.offsets().log_end
+}
+
+/// The other node leads a partition alone, which this one had led.
+fn led_by_other((topic, partition): Key, unclean_epoch: Option<LeaderEpoch>) -> MetadataRecord {
+    MetadataRecord::PartitionChanged {
+        topic,
+        partition,
+        registration: PartitionRegistration {
+            replicas: vec![NODE, OTHER],
+            isr: vec![OTHER],
+            leader: Some(OTHER),
+            leader_epoch: LeaderEpoch::new(1),
+            unclean_epoch,
+            ..PartitionRegistration::default()
+        },
+    }
+}
+
+#[tokio::test]
+async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_if_its_log_is_copied_anew() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let led = led(&manager, &mut image).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    led.resign();
+    let (topic, partition) = led.key();
+    decide(&manager, &mut image, vec![led_by_other(led.key(), None)]).await;
+    let copied = manager.get(topic, partition).unwrap();
+    assert!(!Arc::ptr_eq(&led, &copied), "it begins anew");
+    let told = || manager.traffic().metrics(&BTreeMap::new());
+    let line = "\nchronik_topic_produced_records_total{topic=\"led\"} 1\n";
+    assert!(told().contains(line), "{}", told());
+    let deleted = MetadataRecord::TopicDeleted { id: topic };
+    decide(&manager, &mut image, vec![deleted]).await;
+    assert!(!told().contains("\"led\""), "{}", told());
+}
+
+#[tokio::test]
+async fn a_log_that_was_found_damaged_while_it_led_is_copied_anew_from_the_next_leader() {
+    // An unclean election goes before what it has led itself, or comes after.
+    for (unclean_epoch, end) in [(None, 0), (Some(0), 0), (Some(1), 1)] {
+        let found = end_after(Partition::resign, unclean_epoch.map(LeaderEpoch::new)).await;
+        assert_eq!(found, Offset::new(end), "{unclean_epoch:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_log_whose_resignation_was_refused_is_kept_when_another_node_leads_later() {
+    let refused = |led: &Partition| {
+        led.resign();
+        let proposal = IsrProposal {
+            leader_epoch: LeaderEpoch::new(0),
+            partition_epoch: PartitionEpoch::new(0),
+            isr: vec![(OTHER, None)],
+        };
+        assert!(led.resigned_in().is_some());
+        led.on_proposal_answered(&proposal, Err(ErrorCode::IneligibleReplica));
+    };
+    assert_eq!(end_after(refused, None).await, Offset::new(1));
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_copied_anew_where_somebody_else_has_everything() {
+    let dir = tempfile::tempdir().unwrap();
+    let before = manager(dir.path()).await;
+    let led = led(&before, &mut MetadataImage::default()).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    before.logs().close().await.unwrap();
+    let segment = dir.path().join("led-0/00000000000000000000.log");
+    std::fs::write(segment, b"").unwrap();
+
+    let after = manager(dir.path()).await;
+    let (id, partition) = led.key();
+    assert!(after.logs().get(id, partition).unwrap().is_offline());
+    let copied = shared_with_other(&after, &mut MetadataImage::default(), OTHER).await;
+    assert!(!copied.log.is_offline());
+    assert_eq!(copied.log.offsets().log_end, Offset::ZERO);
+}
+
+#[tokio::test]
+async fn who_left_before_this_process_was_a_broker_may_have_left_long_ago() {
+    let dir = tempfile::tempdir().unwrap();
+    let (manager, mut image) = (manager(dir.path()).await, MetadataImage::default());
+    decide(&manager, &mut image, vec![broker(OTHER)]).await;
+    let fenced = MetadataRecord::BrokerChanged {
+        node: OTHER,
+        fenced: true,
+        shutting_down: false,
+    };
+    decide(&manager, &mut image, vec![fenced, broker(NODE)]).await;
+    assert!(!image.is_active(OTHER) && image.is_active(NODE));
+    assert!(!manager.replication().has_just_left(OTHER));
+}

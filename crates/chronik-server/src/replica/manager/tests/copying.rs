@@ -1,0 +1,318 @@
+//! Partitions of two nodes: what leader and follower make of what they are told.
+
+use bytes::Bytes;
+use chronik_replication::{Diverging, FetchAnswer};
+use chronik_types::ErrorCode;
+
+use super::*;
+use crate::replica::partition::{AfterPart, Copier, CopyRefused, NextFetch};
+use crate::replica::replication::follower_session;
+use crate::replica::replication::wire::{Begin, CopyRequest, Held, Part, decode_parts};
+
+/// A leader's answer: only the first record is in its log, too.
+fn cut_to_one() -> Part {
+    let diverges = CopyRefused::Diverges(Diverging {
+        epoch: LeaderEpoch::new(0),
+        end_offset: Offset::new(1),
+    });
+    Part {
+        index: 0,
+        number: 0,
+        answer: diverges.answer(),
+        records: Bytes::new(),
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let copied = shared_with_other(&manager, &mut image, OTHER).await;
+    for _ in 0..2 {
+        copied.log.append(batch()).unwrap();
+    }
+    let in_memory = MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic(copied.topic.clone()),
+        name: "chronik.durability".to_owned(),
+        value: Some("quorum-memory".to_owned()),
+    };
+    let ((), after) = tokio::join!(
+        biased;
+        decide(&manager, &mut image, vec![in_memory]),
+        async { copied.on_part(OTHER, LeaderEpoch::new(0), &cut_to_one()) },
+    );
+    assert_eq!(copied.log.class(), Durability::QuorumMemory);
+    assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
+}
+
+/// The other node asks for what follows its log, which ends at 1.
+fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), CopyRefused> {
+    let epoch = LeaderEpoch::new(0);
+    let copier = Copier {
+        node: OTHER,
+        incarnation: Incarnation::new(2),
+        index: 1,
+        records: Arc::default(),
+        news: Arc::default(),
+    };
+    let ((topic, partition), one) = (led.key(), Offset::new(1));
+    let begin = Begin {
+        index: 1,
+        number: 1,
+        topic,
+        partition,
+        leader_epoch: epoch,
+        last_fetched_epoch: (log_start < one).then_some(epoch),
+        held: Held {
+            log_start,
+            log_end: one,
+            durable_end: Some(one),
+            high_watermark: log_start,
+        },
+    };
+    led.begin_copy(copier, &begin)
+}
+
+#[tokio::test]
+async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let led = led(&manager, &mut MetadataImage::default()).await;
+    let mut three = BatchBuilder::new(Codec::None);
+    for _ in 0..3 {
+        three.push(0, None, Some(b"a record"), &[]).unwrap();
+    }
+    let three = AppendAsLeader {
+        batch: three.build().unwrap(),
+        ..batch()
+    };
+    assert!(led.append(Acks::Leader, |log, _| log.append(three)).is_ok());
+    assert_eq!(led.delete_records(Offset::new(2)), Ok(true));
+    let diverges = CopyRefused::Diverges(Diverging {
+        epoch: LeaderEpoch::new(0),
+        end_offset: Offset::ZERO,
+    });
+    assert_eq!(begin_at_one(&led, Offset::ZERO), Err(diverges));
+}
+
+#[tokio::test]
+async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_does() {
+    let epoch = LeaderEpoch::new(0);
+    let anew = CopyRefused::OutOfRange {
+        log_start: Offset::ZERO,
+    };
+    for (unclean_epoch, isr, answer) in [
+        (Some(epoch), vec![NODE], Err(anew)),
+        (Some(epoch), vec![NODE, OTHER], Ok(())),
+        (None, vec![NODE], Ok(())),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = manager(dir.path()).await;
+        let registration = PartitionRegistration {
+            replicas: vec![NODE, OTHER],
+            isr,
+            leader: Some(NODE),
+            leader_epoch: epoch,
+            unclean_epoch,
+            ..PartitionRegistration::default()
+        };
+        let led = registered(&manager, &mut MetadataImage::default(), registration).await;
+        for _ in 0..2 {
+            let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+            assert!(written.is_ok());
+        }
+        assert_eq!(begin_at_one(&led, Offset::new(1)), answer);
+    }
+}
+
+#[tokio::test]
+async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let (name, id) = (
+        TopicName::new("cut").unwrap(),
+        TopicId::new(Uuid::from_bytes([1; 16])),
+    );
+    let led_in = |epoch| PartitionRegistration {
+        replicas: vec![NODE, OTHER],
+        isr: vec![OTHER],
+        leader: Some(OTHER),
+        leader_epoch: LeaderEpoch::new(epoch),
+        ..PartitionRegistration::default()
+    };
+    let partition = PartitionId::new(0);
+    let mut image = MetadataImage::default();
+    let begin = vec![
+        broker(NODE),
+        MetadataRecord::TopicCreated { id, name },
+        MetadataRecord::PartitionCreated {
+            topic: id,
+            partition,
+            registration: led_in(1),
+        },
+    ];
+    decide(&manager, &mut image, begin).await;
+    let held = manager.get(id, partition).unwrap();
+    held.log.append(batch()).unwrap();
+    held.log.append(batch()).unwrap();
+    assert_eq!(
+        held.on_part(OTHER, LeaderEpoch::new(1), &cut_to_one()),
+        AfterPart::Changing
+    );
+    let again = MetadataRecord::PartitionChanged {
+        topic: id,
+        partition,
+        registration: led_in(2),
+    };
+    decide(&manager, &mut image, vec![again]).await;
+    assert_eq!(held.log.offsets().log_end, Offset::new(1));
+}
+
+/// Who leads again refuses what was asked in its last epoch. By then the follower may be in the new
+/// one as well.
+#[tokio::test]
+async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let copied = shared_with_other(&manager, &mut image, OTHER).await;
+    let (topic, partition) = copied.key();
+    let led_again = MetadataRecord::PartitionChanged {
+        topic,
+        partition,
+        registration: PartitionRegistration {
+            replicas: vec![NODE, OTHER],
+            isr: vec![OTHER],
+            leader: Some(OTHER),
+            leader_epoch: LeaderEpoch::new(1),
+            ..PartitionRegistration::default()
+        },
+    };
+    decide(&manager, &mut image, vec![led_again]).await;
+    let fenced = Part {
+        index: 0,
+        number: 0,
+        answer: CopyRefused::Code(ErrorCode::FencedLeaderEpoch).answer(),
+        records: Bytes::new(),
+    };
+    let is_copied_after = |epoch| {
+        copied.on_part(OTHER, LeaderEpoch::new(epoch), &fenced);
+        matches!(copied.next_fetch(OTHER), NextFetch::From(_))
+    };
+    assert!(is_copied_after(0));
+    assert!(!is_copied_after(1), "its own epoch is over");
+}
+
+#[tokio::test]
+async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let led = led(&manager, &mut MetadataImage::default()).await;
+    let (id, partition) = led.key();
+    for _ in 0..2 {
+        let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+        assert!(written.is_ok());
+    }
+    led.log.durable(Offset::new(2)).await;
+
+    let (requests, inbox) = tokio::sync::mpsc::channel(2);
+    let (answers, mut outbox) = tokio::sync::mpsc::channel(1);
+    tokio::spawn(follower_session::serve(
+        Arc::clone(&manager),
+        OTHER,
+        inbox,
+        answers,
+    ));
+    let mut request = CopyRequest::new(Incarnation::new(2));
+    request.begin.push(Begin {
+        index: 1,
+        number: 1,
+        topic: id,
+        partition,
+        leader_epoch: LeaderEpoch::new(0),
+        last_fetched_epoch: Some(LeaderEpoch::new(0)),
+        held: Held {
+            log_start: Offset::ZERO,
+            log_end: Offset::new(2),
+            durable_end: Some(Offset::new(2)),
+            high_watermark: Offset::ZERO,
+        },
+    });
+    // Its log was busy when it heard of the deletion.
+    let mut unmoved = CopyRequest::new(Incarnation::new(2));
+    unmoved.held.push((1, request.begin[0].held));
+    let mut told = Vec::new();
+    for request in [request, CopyRequest::new(Incarnation::new(2)), unmoved] {
+        requests.send((1, request.encode())).await.unwrap();
+        let (_, answer) = outbox.recv().await.unwrap();
+        let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
+        let positions = |part: &Part| (part.answer.log_start, part.answer.high_watermark);
+        told.push(parts.iter().map(positions).collect::<Vec<_>>());
+        led.log.set_log_start(Offset::new(1)).await.unwrap();
+        led.on_deleted();
+    }
+    let two = Some(Offset::new(2));
+    assert_eq!(told[0], [(Some(Offset::ZERO), two)]);
+    assert_eq!(told[1], [(Some(Offset::new(1)), two)]);
+    assert_eq!(told[2], told[1]);
+}
+
+#[tokio::test]
+async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (env, all) = (testing::env(), Some(u64::MAX));
+    let manager = testing::replica_manager_with(NODE, &env, dir.path(), all).await;
+    let copied = shared_with_other(&manager, &mut MetadataImage::default(), OTHER).await;
+    for _ in 0..2 {
+        copied.log.append(batch()).unwrap();
+    }
+    let mut third = batch().batch.to_vec();
+    third[..8].copy_from_slice(&2_i64.to_be_bytes());
+    let part = Part {
+        index: 0,
+        number: 0,
+        answer: FetchAnswer {
+            error: ErrorCode::None,
+            diverging: None,
+            high_watermark: Some(Offset::new(3)),
+            log_start: Some(Offset::new(1)),
+            has_records: true,
+        },
+        records: third.into(),
+    };
+    let after = copied.on_part(OTHER, LeaderEpoch::new(0), &part);
+    assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
+    assert_eq!(copied.log.offsets().log_start, Offset::new(1), "at once");
+    assert_eq!(copied.log.offsets().log_end, Offset::new(2));
+}
+
+#[tokio::test]
+async fn who_deletes_records_waits_for_a_full_disk_and_not_for_a_broker_that_was_fenced() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let led = led(&manager, &mut image).await;
+    let full = MetadataRecord::BrokerDiskChanged {
+        node: OTHER,
+        full: true,
+    };
+    decide(&manager, &mut image, vec![full]).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    for there_were_any in [true, false] {
+        assert_eq!(led.delete_records(Offset::new(1)), Ok(there_were_any));
+    }
+    let mut deleting = tokio::spawn(async move { led.deleted_everywhere(Offset::new(1)).await });
+    let soon = std::time::Duration::from_millis(100);
+    assert!(tokio::time::timeout(soon, &mut deleting).await.is_err());
+    let fenced = MetadataRecord::BrokerChanged {
+        node: OTHER,
+        fenced: true,
+        shutting_down: false,
+    };
+    decide(&manager, &mut image, vec![fenced]).await;
+    let in_time = std::time::Duration::from_secs(30);
+    let deleted = tokio::time::timeout(in_time, deleting).await;
+    assert_eq!(deleted.unwrap().unwrap(), Ok(Offset::new(1)));
+}

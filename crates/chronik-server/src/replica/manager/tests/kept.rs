@@ -1,0 +1,113 @@
+//! Logs that may have what other nodes lack: they are set aside where others would be deleted.
+
+use bytes::Bytes;
+use chronik_replication::Diverging;
+
+use super::*;
+use crate::replica::partition::CopyRefused;
+use crate::replica::replication::wire::Part;
+
+/// The other node leads in an epoch, and these have the partition.
+fn led_by_other_in(epoch: i32, replicas: &[NodeId]) -> PartitionRegistration {
+    PartitionRegistration {
+        replicas: replicas.to_vec(),
+        isr: vec![OTHER],
+        leader: Some(OTHER),
+        leader_epoch: LeaderEpoch::new(epoch),
+        ..PartitionRegistration::default()
+    }
+}
+
+/// Only the other node has the partition from epoch 2 on: whether its log is still here then, and how many
+/// were set aside.
+async fn moved_away(
+    manager: &ReplicaManager,
+    image: &mut MetadataImage,
+    (topic, partition): Key,
+    dir: &std::path::Path,
+) -> (bool, usize) {
+    let moved = MetadataRecord::PartitionChanged {
+        topic,
+        partition,
+        registration: led_by_other_in(2, &[OTHER]),
+    };
+    decide(manager, image, vec![moved]).await;
+    let is_here = manager.logs().get(topic, partition).is_some();
+    (is_here, set_aside(dir))
+}
+
+/// A new process, which finds its log of the partition damaged.
+async fn with_damaged_log(dir: &std::path::Path) -> Arc<ReplicaManager> {
+    let before = manager(dir).await;
+    let led = led(&before, &mut MetadataImage::default()).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    before.logs().close().await.unwrap();
+    std::fs::write(dir.join("led-0/00000000000000000000.log"), b"").unwrap();
+    manager(dir).await
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_set_aside_when_its_partition_moves_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = with_damaged_log(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let unclean = PartitionRegistration {
+        unclean_epoch: Some(LeaderEpoch::new(1)),
+        ..led_by_other_in(1, &[NODE, OTHER])
+    };
+    let held = registered(&manager, &mut image, unclean).await;
+    assert!(held.log.is_offline(), "nobody else may have what is left");
+    let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
+    assert_eq!(left, (false, 1));
+}
+
+#[tokio::test]
+async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_moves_away() {
+    // The leader's log ends where this one does, or before.
+    for (end, kept) in [(1, 0), (0, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = manager(dir.path()).await;
+        let mut image = MetadataImage::default();
+        let alone = PartitionRegistration {
+            isr: vec![NODE],
+            leader: Some(NODE),
+            ..led_by_other_in(0, &[NODE, OTHER])
+        };
+        let held = registered(&manager, &mut image, alone).await;
+        let written = held.append(Acks::All, |log, _| log.append(batch()));
+        if let Some(committed) = written.unwrap().committed {
+            committed.await.unwrap().unwrap();
+        }
+        decide(&manager, &mut image, vec![led_by_other(held.key(), None)]).await;
+        let diverges = CopyRefused::Diverges(Diverging {
+            epoch: LeaderEpoch::new(0),
+            end_offset: Offset::new(end),
+        });
+        let part = Part {
+            index: 0,
+            number: 0,
+            answer: diverges.answer(),
+            records: Bytes::new(),
+        };
+        held.on_part(OTHER, LeaderEpoch::new(1), &part);
+        let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
+        assert_eq!(left, (false, kept));
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_log_from_before_does_not_stop_a_partition_that_comes_back() {
+    for (adding, is_offline, kept) in [(vec![], true, 0), (vec![NODE], false, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = with_damaged_log(dir.path()).await;
+        let unclean = PartitionRegistration {
+            adding,
+            unclean_epoch: Some(LeaderEpoch::new(1)),
+            ..led_by_other_in(1, &[NODE, OTHER])
+        };
+        let held = registered(&manager, &mut MetadataImage::default(), unclean).await;
+        assert_eq!(held.log.is_offline(), is_offline);
+        assert_eq!(set_aside(dir.path()), kept);
+    }
+}

@@ -1,0 +1,624 @@
+//! One partition on this node: its log, its replica state, and who waits for it.
+//!
+//! A struct behind a short lock, not a task. Appends, durable positions and waiters
+//! meet under that lock, so nobody can miss what he waits for. Keeps I2 and I3 by asking
+//! `chronik-replication` before and after every append.
+//!
+//! - `leading`: what a leader does for the nodes that copy it. - `following`: the other end.
+//! - `standing`: what others see of it.
+//!
+//! Absent: which partitions exist (`replica_manager`), and the wire.
+
+mod follower;
+mod leader;
+mod status;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use chronik_controller::PartitionRegistration;
+use chronik_log::{AppendError, Appended, PartitionLog};
+use chronik_replication::{
+    Acks, AppendRefused, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings, Registration,
+};
+use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionId, TopicName};
+use tokio::sync::{Notify, oneshot};
+
+pub(crate) use follower::{AfterPart, NextFetch};
+pub(crate) use leader::{Copier, CopyRefused, registration};
+pub use status::Standing;
+
+use crate::replica::high_watermark_checkpoint::HighWatermarks;
+use crate::replica::replication::fetcher::Source;
+use crate::replica::replication::{Key, Replication};
+use crate::settings::topic::ProduceRules;
+use crate::telemetry::topic_metrics::TopicTraffic;
+
+/// A partition's current leader, for clients that asked the wrong node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CurrentLeader {
+    pub(crate) node: Option<NodeId>,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl CurrentLeader {
+    /// As the metadata says.
+    pub(crate) fn of(state: &PartitionRegistration) -> Self {
+        Self {
+            node: state.leader,
+            epoch: state.leader_epoch,
+        }
+    }
+}
+
+/// Under what this node leads a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Leadership {
+    pub(crate) epoch: LeaderEpoch,
+    /// The first of the epochs that it has led one after the other: nobody else has written since.
+    pub(crate) since: LeaderEpoch,
+}
+
+/// A partition's name for people: `topic-0`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionName<'a> {
+    pub(crate) topic: &'a TopicName,
+    pub(crate) partition: PartitionId,
+}
+
+impl fmt::Display for PartitionName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
+/// Why a partition does not do what it was asked.
+#[derive(Debug)]
+pub(crate) enum PartitionError {
+    /// There is no such topic or partition.
+    Unknown,
+    /// This node does not lead it.
+    NotLeader(CurrentLeader),
+    /// The request names another leader epoch.
+    Epoch(EpochRefused, CurrentLeader),
+    /// Its log is damaged or its disk failed.
+    Offline,
+}
+
+impl PartitionError {
+    /// Who leads, where the client has asked the wrong node or goes by another epoch.
+    pub(crate) fn current_leader(&self) -> Option<CurrentLeader> {
+        match self {
+            Self::NotLeader(leader) | Self::Epoch(_, leader) => Some(*leader),
+            Self::Unknown | Self::Offline => None,
+        }
+    }
+}
+
+/// Why an append did not happen.
+#[derive(Debug)]
+pub(crate) enum ProduceError {
+    Partition(PartitionError),
+    Refused(AppendRefused),
+    Log(AppendError),
+}
+
+impl From<PartitionError> for ProduceError {
+    fn from(error: PartitionError) -> Self {
+        Self::Partition(error)
+    }
+}
+
+/// Positions that a client may see. All ends are exclusive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Positions {
+    pub(crate) log_start: Offset,
+    pub(crate) high_watermark: Offset,
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// Whether the high watermark is not below what an earlier leader may have told.
+    pub(crate) has_caught_up: bool,
+}
+
+/// The partition will never commit what was waited for: it is led elsewhere or gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LeadershipLost;
+
+/// Resolves when an append is as durable as its acks ask.
+pub(crate) type Committed = oneshot::Receiver<Result<(), LeadershipLost>>;
+
+/// What an append gives back.
+pub(crate) struct Append {
+    pub(crate) appended: Appended,
+    /// `None` if it already is as durable as asked, or nobody waits (acks=0).
+    pub(crate) committed: Option<Committed>,
+}
+
+/// A parked fetch: woken when any of its partitions has something new.
+#[derive(Debug, Default)]
+pub(crate) struct FetchWaiter {
+    notify: Notify,
+}
+
+impl FetchWaiter {
+    /// Waits for the first wake-up since it was made.
+    pub(crate) async fn woken(&self) {
+        self.notify.notified().await;
+    }
+
+    fn wake(&self) {
+        self.notify.notify_one();
+    }
+}
+
+/// See the module's documentation.
+pub(crate) struct Partition {
+    pub(crate) topic: TopicName,
+    pub(crate) partition: PartitionId,
+    pub(crate) log: Arc<PartitionLog>,
+    /// Its topic's; other partitions count there, too.
+    pub(crate) traffic: Arc<TopicTraffic>,
+    replication: Arc<Replication>,
+    state: Mutex<State>,
+    /// Held while the log is being truncated or reset, or gets another class.
+    changing: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct State {
+    role: Role,
+    rules: Arc<ProduceRules>,
+    /// The class of its topic, if the log could not be given it.
+    class_owed: Option<Durability>,
+    next_waiter: u64,
+    /// Appends that wait, by the offset (exclusive) that must be reached.
+    for_durable: BTreeMap<(Offset, u64), Reply>,
+    for_committed: BTreeMap<(Offset, u64), Reply>,
+    fetches: BTreeMap<u64, Arc<FetchWaiter>>,
+    /// Tells who waits until records are deleted on all replicas to look again.
+    deletions: Arc<Notify>,
+    /// Who copies it from here.
+    copiers: Vec<Copier>,
+    /// Where it is copied from.
+    source: Option<Arc<Source>>,
+    /// See [`Leadership::since`]; of the past if this node does not lead.
+    led_since: LeaderEpoch,
+    /// Whether some replica may still have a history that an unclean election has ended; for who leads.
+    has_other_histories: bool,
+    /// When its followers are looked at again.
+    checked_at: Option<Instant>,
+    /// Exclusive end of what is known to be committed, as of the last change of roles.
+    committed: Offset,
+    /// Are told when it moves.
+    high_watermarks: Arc<HighWatermarks>,
+}
+
+type Reply = oneshot::Sender<Result<(), LeadershipLost>>;
+
+enum Role {
+    Leader(Leader),
+    Follower {
+        leader: CurrentLeader,
+        follower: Follower,
+    },
+    /// Nothing is known of it yet, or it is about to get another role.
+    Elsewhere(CurrentLeader),
+    Gone,
+}
+
+impl Partition {
+    pub(crate) fn new(
+        topic: TopicName,
+        partition: PartitionId,
+        log: Arc<PartitionLog>,
+        rules: Arc<ProduceRules>,
+        replication: Arc<Replication>,
+        traffic: Arc<TopicTraffic>,
+    ) -> Self {
+        let high_watermarks = Arc::clone(&replication.high_watermarks);
+        Self {
+            topic,
+            partition,
+            log,
+            traffic,
+            replication,
+            changing: Arc::default(),
+            state: Mutex::new(State {
+                role: Role::Elsewhere(CurrentLeader {
+                    node: None,
+                    epoch: LeaderEpoch::new(-1),
+                }),
+                rules,
+                class_owed: None,
+                next_waiter: 0,
+                for_durable: BTreeMap::new(),
+                for_committed: BTreeMap::new(),
+                fetches: BTreeMap::new(),
+                deletions: Arc::default(),
+                copiers: Vec::new(),
+                source: None,
+                led_since: LeaderEpoch::new(-1),
+                has_other_histories: false,
+                checked_at: None,
+                committed: Offset::ZERO,
+                high_watermarks,
+            }),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        let key = self.log.key();
+        (key.topic_id, key.partition)
+    }
+
+    /// What it is called.
+    pub(crate) fn name(&self) -> PartitionName<'_> {
+        PartitionName {
+            topic: &self.topic,
+            partition: self.partition,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // A panic under this lock ends its task, and the state is changed in single steps.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn check_online(&self) -> Result<(), PartitionError> {
+        if self.log.is_offline() {
+            return Err(PartitionError::Offline);
+        }
+        Ok(())
+    }
+
+    /// The controller made this node the leader of an epoch, or the partition's registration changed
+    /// within it. `unclean_epoch` is the newest one that began with an unclean election. The log may not
+    /// be truncated meanwhile: see [`Self::settle`]. Who has led the epoch before leads on: appends that
+    /// wait are still in the log, and are answered once they are committed.
+    pub(crate) fn lead(&self, registration: &Registration, unclean_epoch: Option<LeaderEpoch>) {
+        let epoch = registration.leader_epoch;
+        let live = self.replication.live_brokers(&self.topic);
+        let now = self.replication.clock.now();
+        let mut state = self.lock();
+        state.has_other_histories = unclean_epoch.is_some();
+        let settings = self.leader_settings(&state.rules);
+        if let Role::Leader(leader) = &mut state.role
+            && leader.epoch() == epoch
+        {
+            let live = |node: NodeId| live.get(&node).copied();
+            leader.keep_settings(settings);
+            let effects = leader.on_registration(now, registration, &live);
+            self.carry_out(&mut state, effects);
+            return;
+        }
+        // Only who leads has nobody to ask.
+        let known = self
+            .committed(&state)
+            .max(state.high_watermarks.take(&self.log));
+        let leads_on = state
+            .leader()
+            .is_ok_and(|leader| leader.epoch().next() == epoch);
+        if !leads_on {
+            state.fail_appends();
+            state.led_since = epoch;
+        }
+        state.end_epoch(self.key());
+        self.log.start_epoch(epoch);
+        let offsets = self.log.offsets();
+        // A sole replica in memory counts as unclean after every restart, whatever it has kept.
+        let is_sole = registration.replicas.len() == 1;
+        let may_be_whole = is_sole && self.log.class() == Durability::QuorumMemory;
+        if unclean_epoch == Some(epoch) && !may_be_whole {
+            tracing::warn!(event = "unclean_leader", partition = %self.name(), log_end = %offsets.log_end, "this node leads although it may lack acknowledged records: nobody was there who had all of them");
+        }
+        let log = LeaderLog {
+            durable_end: offsets.durable_end,
+            log_end: offsets.log_end,
+        };
+        let node = self.replication.node;
+        let leader = Leader::new(now, node, registration, known, log, settings);
+        release(&mut state.for_durable, leader.local_durable());
+        release(&mut state.for_committed, leader.high_watermark());
+        state.role = Role::Leader(leader);
+        self.watch_followers(&mut state);
+    }
+
+    /// Since which epoch this node leads without a break, if it leads.
+    pub(crate) fn led_since(&self) -> Option<LeaderEpoch> {
+        let mut state = self.lock();
+        state.leader().is_ok().then_some(state.led_since)
+    }
+
+    /// What this node knows to be committed. Only what is committed is ever deleted.
+    fn committed(&self, state: &State) -> Offset {
+        let known = match &state.role {
+            Role::Leader(leader) => leader.high_watermark(),
+            Role::Follower { follower, .. } => follower.high_watermark(),
+            Role::Elsewhere(_) | Role::Gone => state.committed,
+        };
+        known.max(self.log.offsets().log_start)
+    }
+
+    /// Exclusive end of what this node knows to be committed, whoever leads.
+    pub(crate) fn high_watermark(&self) -> Offset {
+        self.committed(&self.lock())
+    }
+
+    /// Whether this node leads it and others have everything committed, too, even if they are away.
+    pub(crate) fn is_led_in_company(&self) -> bool {
+        self.lock()
+            .leader()
+            .is_ok_and(|leader| leader.is_in_company())
+    }
+
+    /// The topic was deleted, or only other nodes have the partition now.
+    pub(crate) fn retire(&self) {
+        let mut state = self.lock();
+        state.leave(self.key());
+        state.role = Role::Gone;
+    }
+
+    /// What the topic asks of batches.
+    pub(crate) fn rules(&self) -> Arc<ProduceRules> {
+        Arc::clone(&self.lock().rules)
+    }
+
+    /// The rules that go with what [`Self::lead`] or [`Self::follow`] is told next. They count from then
+    /// on: what could be committed by them with the in-sync replicas of before, others may lack.
+    pub(crate) fn keep_rules(&self, rules: Arc<ProduceRules>) {
+        self.lock().rules = rules;
+    }
+
+    /// The topic's configuration changed in metadata that has this leader epoch. It counts for the next
+    /// leader and not for one of an earlier epoch: what that one could commit by it, the others may lack.
+    pub(crate) fn set_rules(&self, rules: Arc<ProduceRules>, leader_epoch: LeaderEpoch) {
+        let settings = self.leader_settings(&rules);
+        let mut state = self.lock();
+        state.rules = rules;
+        if let Ok(leader) = state.leader()
+            && leader.epoch() == leader_epoch
+            && let Some(high_watermark) = leader.on_settings(settings)
+        {
+            state.release_committed(high_watermark);
+        }
+    }
+
+    /// Notes which class its log is to have and has not; returns what was noted before.
+    pub(crate) fn owe_class(&self, class: Option<Durability>) -> Option<Durability> {
+        std::mem::replace(&mut self.lock().class_owed, class)
+    }
+
+    fn leader_settings(&self, rules: &ProduceRules) -> LeaderSettings {
+        LeaderSettings {
+            durability: self.log.class(),
+            min_isr: rules.min_isr,
+            lag_max: self.replication.lag_max,
+        }
+    }
+
+    /// Appends what `write` puts into the log, if this node leads and enough replicas are in
+    /// sync. `write` runs under the partition's lock, so that the log's order is the order of
+    /// replies.
+    pub(crate) fn append(
+        &self,
+        acks: Acks,
+        write: impl FnOnce(&Arc<PartitionLog>, Leadership) -> Result<Appended, AppendError>,
+    ) -> Result<Append, ProduceError> {
+        self.check_online()?;
+        let mut state = self.lock();
+        let (since, class_owed) = (state.led_since, state.class_owed);
+        let leader = state.leader()?;
+        if class_owed == Some(Durability::QuorumFsync) {
+            // The acknowledgement would promise a sync (I1).
+            return Err(ProduceError::Log(AppendError::Busy));
+        }
+        leader.check_append(acks).map_err(ProduceError::Refused)?;
+        let epoch = leader.epoch();
+        let appended = write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;
+        self.traffic.produced(&appended);
+        let offsets = self.log.offsets();
+        leader.on_append(self.replication.clock.now(), offsets.log_end);
+        // In `quorum-memory` an append is durable at once, and the journal tells nobody.
+        state.advance(offsets.durable_end);
+        for copier in &state.copiers {
+            copier.records.mark(copier.index);
+        }
+        self.watch_followers(&mut state);
+        let leader = state.leader()?;
+        let target = appended.last_offset.next();
+        let reached = match acks {
+            Acks::None => {
+                return Ok(Append {
+                    appended,
+                    committed: None,
+                });
+            }
+            Acks::Leader => leader.local_durable(),
+            Acks::All => leader.high_watermark(),
+        };
+        if target <= reached {
+            return Ok(Append {
+                appended,
+                committed: None,
+            });
+        }
+        let (reply, committed) = oneshot::channel();
+        let id = state.next_waiter();
+        let waiting = match acks {
+            Acks::Leader => &mut state.for_durable,
+            Acks::None | Acks::All => &mut state.for_committed,
+        };
+        waiting.insert((target, id), reply);
+        Ok(Append {
+            appended,
+            committed: Some(committed),
+        })
+    }
+
+    /// Everything below `end` is durable here.
+    pub(crate) fn on_durable(&self, end: Offset) {
+        let mut state = self.lock();
+        match (&state.role, &state.source) {
+            // Its leader commits by that.
+            (Role::Follower { .. }, Some(source)) => source.marks.mark(self.key()),
+            _ => state.advance(end),
+        }
+    }
+
+    /// What clients may see, if this node leads under the epoch the client knows.
+    pub(crate) fn positions(
+        &self,
+        current: Option<LeaderEpoch>,
+    ) -> Result<Positions, PartitionError> {
+        self.check_online()?;
+        let mut state = self.lock();
+        let leader = state.leader()?;
+        let epoch = leader.epoch();
+        leader
+            .check_epoch(current)
+            .map_err(|refused| PartitionError::Epoch(refused, leader_of(leader)))?;
+        let (high_watermark, has_caught_up) = (leader.high_watermark(), leader.has_caught_up());
+        Ok(Positions {
+            log_start: self.log.offsets().log_start,
+            high_watermark,
+            leader_epoch: epoch,
+            has_caught_up,
+        })
+    }
+
+    /// Who leads, as far as this node has heard.
+    pub(crate) fn current_leader(&self) -> Option<CurrentLeader> {
+        match &self.lock().role {
+            Role::Leader(leader) => Some(leader_of(leader)),
+            Role::Follower { leader, .. } | Role::Elsewhere(leader) => Some(*leader),
+            Role::Gone => None,
+        }
+    }
+
+    /// Parks a fetch here; the ticket takes it off again.
+    pub(crate) fn park(&self, waiter: &Arc<FetchWaiter>) -> u64 {
+        let mut state = self.lock();
+        let id = state.next_waiter();
+        state.fetches.insert(id, Arc::clone(waiter));
+        id
+    }
+
+    /// Takes a parked fetch off.
+    pub(crate) fn unpark(&self, ticket: u64) {
+        self.lock().fetches.remove(&ticket);
+    }
+
+    /// Records were deleted from the log's start: readers and followers are to know.
+    pub(crate) fn on_deleted(&self) {
+        self.lock().tell_start();
+    }
+}
+
+fn leader_of(leader: &Leader) -> CurrentLeader {
+    CurrentLeader {
+        node: Some(leader.node()),
+        epoch: leader.epoch(),
+    }
+}
+
+impl State {
+    fn leader(&mut self) -> Result<&mut Leader, PartitionError> {
+        match &mut self.role {
+            Role::Leader(leader) => Ok(leader),
+            Role::Follower {
+                leader: current, ..
+            }
+            | Role::Elsewhere(current) => Err(PartitionError::NotLeader(*current)),
+            Role::Gone => Err(PartitionError::Unknown),
+        }
+    }
+
+    fn follower_of(&self, node: NodeId) -> Option<&Follower> {
+        match &self.role {
+            Role::Follower { leader, follower } if leader.node == Some(node) => Some(follower),
+            _ => None,
+        }
+    }
+
+    fn follower_of_mut(&mut self, node: NodeId) -> Option<&mut Follower> {
+        match &mut self.role {
+            Role::Follower { leader, follower } if leader.node == Some(node) => Some(follower),
+            _ => None,
+        }
+    }
+
+    /// Ends what the present role has begun. The caller gives the next one.
+    fn leave(&mut self, key: Key) {
+        self.fail_appends();
+        self.end_epoch(key);
+    }
+
+    /// As [`Self::leave`], but appends go on to wait.
+    fn end_epoch(&mut self, key: Key) {
+        self.wake_fetches();
+        self.deletions.notify_waiters();
+        if let Some(source) = self.source.take() {
+            source.remove(key);
+        }
+        // They notice that nobody leads it here, or in another epoch.
+        for copier in std::mem::take(&mut self.copiers) {
+            copier.records.mark(copier.index);
+        }
+    }
+
+    /// Everything below `end` is durable here: releases who waited for it.
+    fn advance(&mut self, end: Offset) {
+        let Ok(leader) = self.leader() else { return };
+        let moved = leader.on_local_durable(end);
+        let durable = leader.local_durable();
+        if let Some(high_watermark) = moved {
+            self.release_committed(high_watermark);
+        }
+        release(&mut self.for_durable, durable);
+    }
+
+    fn release_committed(&mut self, high_watermark: Offset) {
+        self.high_watermarks.on_moved();
+        // Consumers first: what they wait for has the longer way.
+        self.wake_fetches();
+        release(&mut self.for_committed, high_watermark);
+        for copier in &self.copiers {
+            copier.news.mark(copier.index);
+        }
+    }
+
+    fn next_waiter(&mut self) -> u64 {
+        self.next_waiter += 1;
+        self.next_waiter
+    }
+
+    fn fail_appends(&mut self) {
+        let waiting = std::mem::take(&mut self.for_durable);
+        let committed = std::mem::take(&mut self.for_committed);
+        for reply in waiting.into_values().chain(committed.into_values()) {
+            // A caller that gave up has its answer already.
+            let _ = reply.send(Err(LeadershipLost));
+        }
+    }
+
+    fn wake_fetches(&mut self) {
+        for waiter in std::mem::take(&mut self.fetches).into_values() {
+            waiter.wake();
+        }
+    }
+
+    fn tell_start(&mut self) {
+        self.wake_fetches();
+        for copier in &self.copiers {
+            copier.news.mark(copier.index);
+        }
+    }
+}
+
+fn release(waiting: &mut BTreeMap<(Offset, u64), Reply>, reached: Offset) {
+    while let Some(first) = waiting.first_entry() {
+        if first.key().0 > reached {
+            break;
+        }
+        let _ = first.remove().send(Ok(()));
+    }
+}

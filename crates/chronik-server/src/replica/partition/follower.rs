@@ -1,0 +1,370 @@
+//! What a partition does while another node leads it: appends, truncates and tells what it holds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::PartitionRegistration;
+use chronik_log::{AppendError, LogError, PartitionLog};
+use chronik_protocol::BatchIter;
+use chronik_replication::{
+    EpochRefused, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
+};
+use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset};
+
+use super::{CurrentLeader, Partition, PartitionError, Positions, Role, State};
+use crate::replica::replication::fetcher::Source;
+use crate::replica::replication::wire::Part;
+
+/// Between two looks whether there is room again: each brings records that may be of no use.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a fetcher is to ask for next.
+pub(crate) enum NextFetch {
+    From(FetchPosition),
+    /// The log is being changed, or left alone for a while.
+    Later,
+    /// That node does not lead it.
+    Elsewhere,
+}
+
+/// What follows from a leader's answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AfterPart {
+    /// There is more in the log, to be told.
+    Appended,
+    Nothing,
+    /// The stream is over. The partition is marked when a new one may begin.
+    Changing,
+    /// The stream is over, and a new one begins then.
+    Pause(Instant),
+}
+
+/// The log as the follower's rules want to see it.
+struct View<'a> {
+    log: &'a PartitionLog,
+    log_start: Offset,
+    log_end: Offset,
+    durable_end: Option<Offset>,
+    last_epoch: Option<LeaderEpoch>,
+}
+
+impl<'a> View<'a> {
+    fn new(log: &'a PartitionLog) -> Self {
+        let offsets = log.offsets();
+        let last = offsets.log_end.get() - 1;
+        Self {
+            log,
+            log_start: offsets.log_start,
+            log_end: offsets.log_end,
+            // In `quorum-memory` it says where the log ends, not what is synced.
+            durable_end: (log.class() == Durability::QuorumFsync).then_some(offsets.durable_end),
+            last_epoch: (offsets.log_end > offsets.log_start)
+                .then(|| log.epoch_at(Offset::new(last)))
+                .flatten(),
+        }
+    }
+
+    fn with<T>(&self, ask: impl FnOnce(&FollowerLog<'_>) -> T) -> T {
+        ask(&FollowerLog {
+            log_start: self.log_start,
+            durable_end: self.durable_end,
+            log_end: self.log_end,
+            last_epoch: self.last_epoch,
+            epoch_end: &|epoch| self.log.epoch_end(epoch),
+        })
+    }
+}
+
+impl Partition {
+    /// Whether it is copied from this leader in this epoch.
+    pub(crate) fn follows(&self, leader: CurrentLeader) -> bool {
+        matches!(&self.lock().role, Role::Follower { leader: known, .. } if *known == leader)
+    }
+
+    /// Whether whoever leads was found to lack what is committed here.
+    pub(crate) fn is_ahead(&self) -> bool {
+        matches!(&self.lock().role, Role::Follower { follower, .. } if follower.is_ahead())
+    }
+
+    /// Another node leads, from which it is copied over `source`. A repeated call for the same
+    /// leader epoch changes nothing. The log may not be truncated meanwhile: see [`Self::settle`].
+    pub(crate) fn follow(
+        self: &Arc<Self>,
+        told: &PartitionRegistration,
+        source: Option<Arc<Source>>,
+    ) {
+        let leader = CurrentLeader::of(told);
+        let mut state = self.lock();
+        if let Role::Follower { leader: known, .. } = &state.role
+            && *known == leader
+        {
+            return;
+        }
+        // Who slept while the partition went elsewhere and came back has kept its log, and knows nothing
+        // of what was committed since: whatever the leader lacks may go.
+        let known = match told.adding.contains(&self.replication.node) {
+            true => Offset::ZERO,
+            // A log that began anew while the last epoch ended holds less than it had deleted.
+            false => self.committed(&state).min(self.log.offsets().log_end),
+        };
+        state.leave(self.key());
+        state.committed = known;
+        let follower = Follower::new(leader.epoch, told.unclean_epoch, known);
+        state.role = Role::Follower { leader, follower };
+        state.source = source;
+        let source = state.source.clone();
+        drop(state);
+        if let Some(source) = source {
+            source.add(self);
+        }
+    }
+
+    /// What clients may read here, whoever leads: a replica in sync serves what it knows to be
+    /// committed (KIP-392).
+    pub(crate) fn readable(
+        &self,
+        current: Option<LeaderEpoch>,
+    ) -> Result<Positions, PartitionError> {
+        let led = self.positions(current);
+        let state = self.lock();
+        let Role::Follower { leader, follower } = &state.role else {
+            return led;
+        };
+        match current {
+            Some(epoch) if epoch < leader.epoch => {
+                Err(PartitionError::Epoch(EpochRefused::Fenced, *leader))
+            }
+            Some(epoch) if epoch > leader.epoch => {
+                Err(PartitionError::Epoch(EpochRefused::Unknown, *leader))
+            }
+            _ if leader.node.is_none() => led,
+            _ => {
+                let log_start = self.log.offsets().log_start;
+                Ok(Positions {
+                    log_start,
+                    high_watermark: follower.high_watermark().max(log_start),
+                    leader_epoch: leader.epoch,
+                    has_caught_up: false,
+                })
+            }
+        }
+    }
+
+    /// What to ask `leader` for.
+    pub(crate) fn next_fetch(&self, leader: NodeId) -> NextFetch {
+        let state = self.lock();
+        let Some(follower) = state.follower_of(leader) else {
+            return NextFetch::Elsewhere;
+        };
+        if self.log.is_offline() {
+            // An empty log would else be in sync with one that is damaged.
+            return NextFetch::Later;
+        }
+        let now = self.replication.clock.now();
+        let position = View::new(&self.log).with(|log| follower.next_fetch(now, log));
+        position.map_or(NextFetch::Later, NextFetch::From)
+    }
+
+    /// Carries out what the leader sent in this epoch. Records go into the log at once.
+    pub(crate) fn on_part(
+        self: &Arc<Self>,
+        leader: NodeId,
+        epoch: LeaderEpoch,
+        part: &Part,
+    ) -> AfterPart {
+        let now = self.replication.clock.now();
+        let mut state = self.lock();
+        let state = &mut *state;
+        let follower = state.follower_of_mut(leader);
+        let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
+            return AfterPart::Changing;
+        };
+        let view = View::new(&self.log);
+        // The stream has brought everything up to here, so this is what is answered.
+        let Some(asked) = view.with(|log| follower.next_fetch(now, log)) else {
+            return AfterPart::Changing;
+        };
+        let effect = view.with(|log| follower.on_answer(now, &asked, &part.answer, log));
+        match effect {
+            FollowerEffect::None => AfterPart::Nothing,
+            FollowerEffect::Advance(progress) => {
+                self.advance_to(state, progress);
+                AfterPart::Nothing
+            }
+            FollowerEffect::Append { epoch_max } => {
+                let appended = self.append_copied(&part.records, epoch_max);
+                // Also without the records: what the leader has deleted makes room for them.
+                let progress = View::new(&self.log).with(|log| follower.on_changed(log));
+                let after = match appended {
+                    Ok(()) => AfterPart::Appended,
+                    Err(pause) => AfterPart::Pause(follower.on_failed(now) + pause),
+                };
+                if let Some(progress) = progress {
+                    self.advance_to(state, progress);
+                }
+                after
+            }
+            FollowerEffect::TruncateTo(to) => self.change(follower, leader, Change::Truncate(to)),
+            FollowerEffect::ResetTo(to) => self.change(follower, leader, Change::Reset(to)),
+            FollowerEffect::Pause(until) => AfterPart::Pause(until),
+            FollowerEffect::AwaitMetadata => AfterPart::Changing,
+            FollowerEffect::CommittedDataMissing {
+                truncate_to,
+                high_watermark,
+            } => {
+                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks what this replica knows to be committed: its log is left as it is");
+                AfterPart::Changing
+            }
+        }
+    }
+
+    /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
+    fn append_copied(&self, records: &Bytes, epoch_max: LeaderEpoch) -> Result<(), Duration> {
+        // What groups and the metadata need is what the reserve is kept for.
+        if !self.topic.is_internal() && self.has_no_room() {
+            return Err(NO_ROOM_PAUSE);
+        }
+        let wall = self.replication.clock.wall();
+        let appended = self
+            .log
+            .append_as_follower(wall, up_to_epoch(records, epoch_max));
+        appended.map(drop).map_err(|error| {
+            tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "records of the leader cannot be appended; it is tried again");
+            match error {
+                // There may be no room, or no descriptor.
+                AppendError::Storage(_) => NO_ROOM_PAUSE,
+                _ => Duration::ZERO,
+            }
+        })
+    }
+
+    fn has_no_room(&self) -> bool {
+        let now = self.replication.clock.wall().as_millis();
+        self.replication.disk_space.is_reserve_used(now)
+    }
+
+    fn advance_to(self: &Arc<Self>, state: &mut State, progress: Progress) {
+        if progress.log_start > self.log.offsets().log_start {
+            let partition = Arc::clone(self);
+            let source = state.source.clone();
+            // Before readers are woken: what lies below was never compared (I2). A failure is told below.
+            let _ = self.log.begin_log_start(progress.log_start);
+            // Who deleted the records may be waiting until that is durable on all replicas.
+            tokio::spawn(async move {
+                match partition.log.set_log_start(progress.log_start).await {
+                    Ok(_) => {
+                        if let Some(source) = source {
+                            source.marks.mark(partition.key());
+                        }
+                    }
+                    Err(error) => {
+                        tracing::debug!(event = "log_start_not_moved", partition = %partition.name(), %error, "the log's start stays until the leader tells it again");
+                    }
+                }
+            });
+        }
+        state.high_watermarks.on_moved();
+        state.wake_fetches();
+    }
+
+    /// Changes the log beside everything else, and has the fetcher told when that is done.
+    fn change(
+        self: &Arc<Self>,
+        follower: &mut Follower,
+        leader: NodeId,
+        change: Change,
+    ) -> AfterPart {
+        // Under the partition's lock: whoever makes it lead waits for this.
+        let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
+            // It is getting another class. The leader will say the same again.
+            return AfterPart::Pause(follower.on_failed(self.replication.clock.now()));
+        };
+        let partition = Arc::clone(self);
+        tokio::spawn(async move {
+            let done = match change {
+                Change::Truncate(to) => {
+                    tracing::info!(event = "truncating", partition = %partition.name(), %to, "the log is cut where the leader's is another one");
+                    partition.log.truncate(to).await.map(drop)
+                }
+                Change::Reset(to) => {
+                    tracing::info!(event = "resetting", partition = %partition.name(), %to, "the log begins anew where the leader's does");
+                    partition.log.reset(to).await
+                }
+            };
+            drop(guard);
+            partition.on_changed(leader, done).await;
+        });
+        AfterPart::Changing
+    }
+
+    /// Gives the log another durability class, between truncations: it would refuse during one, and
+    /// promise less than its topic does from then on (I1).
+    pub(crate) async fn set_class(&self, class: Durability) -> Result<(), LogError> {
+        let _alone = self.changing.lock().await;
+        self.log.set_class(class).await
+    }
+
+    async fn on_changed(&self, leader: NodeId, done: Result<(), LogError>) {
+        let clock = &self.replication.clock;
+        let (until, source) = {
+            let mut state = self.lock();
+            let source = state.source.clone();
+            let Some(follower) = state.follower_of_mut(leader) else {
+                return;
+            };
+            let until = match &done {
+                Ok(()) => {
+                    let _ = View::new(&self.log).with(|log| follower.on_changed(log));
+                    None
+                }
+                Err(_) => Some(follower.on_failed(clock.now())),
+            };
+            (until, source)
+        };
+        if let Err(error) = done {
+            tracing::warn!(event = "log_not_cut", partition = %self.name(), %error, "the log cannot be cut; it is tried again");
+        }
+        if let Some(until) = until {
+            clock.sleep_until(until + Duration::from_millis(1)).await;
+        }
+        if let Some(source) = source {
+            source.marks.mark(self.key());
+        }
+    }
+
+    /// Waits until the log is not being truncated: a new leader epoch begins with what the log
+    /// really holds.
+    pub(crate) async fn settle(&self) {
+        {
+            let mut state = self.lock();
+            let Role::Follower { leader, .. } = &state.role else {
+                return;
+            };
+            let leader = *leader;
+            state.committed = self.committed(&state);
+            state.leave(self.key());
+            state.role = Role::Elsewhere(leader);
+        }
+        let _idle = self.changing.lock().await;
+    }
+
+    /// As if its log were being truncated, until the guard is dropped.
+    #[cfg(test)]
+    pub(crate) async fn hold(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.changing).lock_owned().await
+    }
+}
+
+enum Change {
+    Truncate(Offset),
+    Reset(Offset),
+}
+
+/// The batches before the first one of a later epoch.
+fn up_to_epoch(records: &Bytes, epoch_max: LeaderEpoch) -> Bytes {
+    let later = BatchIter::new(records)
+        .map_while(Result::ok)
+        .find(|(_, header)| header.partition_leader_epoch > epoch_max.get());
+    later.map_or_else(|| records.clone(), |(start, _)| records.slice(..start))
+}

@@ -1,0 +1,318 @@
+//! What a partition's leader does for the nodes that copy it, and with the controller.
+
+use std::sync::Arc;
+
+use chronik_controller::PartitionRegistration;
+use chronik_log::ReadError;
+use chronik_protocol::BatchIter;
+use chronik_replication::{
+    Diverging, EpochRefused, FetchAnswer, FetchRefused, FollowerFetch, IsrProposal, Leader,
+    LeaderEffects, Registration,
+};
+use chronik_types::{ErrorCode, Incarnation, LeaderEpoch, NodeId, Offset};
+
+use super::{Partition, PartitionError, State};
+use crate::replica::error_code::{of_log, of_partition, of_read};
+use crate::replica::replication::Marks;
+use crate::replica::replication::wire::{Begin, Held};
+
+/// A node's connection over which this partition is copied.
+pub(crate) struct Copier {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    /// The partition's number there.
+    pub(crate) index: u32,
+    /// Where new records are told, and that the partition is led elsewhere.
+    pub(crate) records: Arc<Marks<u32>>,
+    /// Where it is told that more is committed, or deleted.
+    pub(crate) news: Arc<Marks<u32>>,
+}
+
+/// Why a follower gets no records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CopyRefused {
+    Code(ErrorCode),
+    /// Its log is another one from here on.
+    Diverges(Diverging),
+    /// Its log ends where this one does not go on.
+    OutOfRange {
+        log_start: Offset,
+    },
+}
+
+impl From<PartitionError> for CopyRefused {
+    fn from(error: PartitionError) -> Self {
+        Self::Code(of_partition(&error))
+    }
+}
+
+impl CopyRefused {
+    pub(crate) fn read(error: &ReadError, log_start: Offset) -> Self {
+        match of_read(error) {
+            ErrorCode::OffsetOutOfRange => Self::OutOfRange { log_start },
+            code => Self::Code(code),
+        }
+    }
+
+    /// As it is told.
+    pub(crate) fn answer(self) -> FetchAnswer {
+        let (error, diverging, log_start) = match self {
+            Self::Code(code) => (code, None, None),
+            Self::Diverges(diverging) => (ErrorCode::None, Some(diverging), None),
+            Self::OutOfRange { log_start } => (ErrorCode::OffsetOutOfRange, None, Some(log_start)),
+        };
+        FetchAnswer {
+            error,
+            diverging,
+            high_watermark: None,
+            log_start,
+            has_records: false,
+        }
+    }
+}
+
+impl From<FetchRefused> for CopyRefused {
+    fn from(refused: FetchRefused) -> Self {
+        Self::Code(match refused {
+            FetchRefused::NotReplica => ErrorCode::UnknownLeaderEpoch,
+            FetchRefused::StaleIncarnation => ErrorCode::NotLeaderOrFollower,
+            FetchRefused::BeyondEnd => ErrorCode::OffsetOutOfRange,
+        })
+    }
+}
+
+impl Partition {
+    /// A follower wants records from its log's end on. They are told to `copier` from now on.
+    pub(crate) fn begin_copy(&self, copier: Copier, begin: &Begin) -> Result<(), CopyRefused> {
+        self.check_online()?;
+        let (held, log_start) = (&begin.held, self.log.offsets().log_start);
+        let first = (held.log_end <= log_start).then(|| self.copied_from(log_start));
+        let mut state = self.lock();
+        self.check_copy(&mut state, begin.leader_epoch)?;
+        if let Some(first) = first.filter(|first| *first != held.log_end) {
+            return Err(match begin.last_fetched_epoch {
+                // Records that end inside a batch of this log are not of it.
+                Some(epoch) if first < held.log_end => CopyRefused::Diverges(Diverging {
+                    epoch,
+                    end_offset: first,
+                }),
+                _ => CopyRefused::OutOfRange { log_start: first },
+            });
+        }
+        if let Some(last) = begin.last_fetched_epoch {
+            // Its own epoch began before anybody could ask, so there is one that is late enough.
+            let (epoch, end_offset) = self
+                .log
+                .epoch_end(last)
+                .ok_or(CopyRefused::OutOfRange { log_start })?;
+            if epoch < last || end_offset < held.log_end {
+                return Err(CopyRefused::Diverges(Diverging { epoch, end_offset }));
+            }
+        }
+        let (node, incarnation) = (copier.node, copier.incarnation);
+        // An empty log has no epoch to compare. What it has deleted may have been other records than
+        // those that were acknowledged here at the same offsets, which it would never get (I1).
+        let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
+        if has_deleted_more && state.has_other_histories && !state.leader()?.counts_on(node) {
+            return Err(CopyRefused::OutOfRange { log_start });
+        }
+        let fetched = self.on_fetch(&mut state, node, incarnation, held, log_start);
+        fetched.map_err(|refused| match refused {
+            FetchRefused::BeyondEnd => CopyRefused::OutOfRange { log_start },
+            other => other.into(),
+        })?;
+        state.copiers.retain(|other| other.node != copier.node);
+        state.copiers.push(copier);
+        Ok(())
+    }
+
+    /// Where a follower without records begins: the log may start inside a batch, and batches are
+    /// copied whole.
+    pub(crate) fn copied_from(&self, log_start: Offset) -> Offset {
+        let end = self.log.offsets().log_end;
+        // Most logs begin at zero, and no batch does before: those need no look at the disk.
+        let may_be_inside = Offset::ZERO < log_start && log_start < end;
+        let read = may_be_inside.then(|| self.log.read(log_start, 1, end, true));
+        // Whatever is wrong with the log shows when it is copied.
+        let batches = read.and_then(Result::ok).map(|read| read.batches);
+        let first = batches.and_then(|bytes| BatchIter::new(&bytes).next()?.ok());
+        first.map_or(log_start, |(_, header)| {
+            Offset::new(header.base_offset).min(log_start)
+        })
+    }
+
+    /// A follower tells what it holds.
+    pub(crate) fn on_copied(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        epoch: LeaderEpoch,
+        held: &Held,
+    ) -> Result<(), CopyRefused> {
+        let log_start = self.log.offsets().log_start;
+        let mut state = self.lock();
+        self.check_copy(&mut state, epoch)?;
+        self.on_fetch(&mut state, node, incarnation, held, log_start)?;
+        Ok(())
+    }
+
+    fn check_copy(&self, state: &mut State, epoch: LeaderEpoch) -> Result<(), CopyRefused> {
+        let checked = state.leader()?.check_epoch(Some(epoch));
+        checked.map_err(|refused| {
+            CopyRefused::Code(match refused {
+                EpochRefused::Fenced => ErrorCode::FencedLeaderEpoch,
+                EpochRefused::Unknown => ErrorCode::UnknownLeaderEpoch,
+            })
+        })
+    }
+
+    fn on_fetch(
+        &self,
+        state: &mut State,
+        node: NodeId,
+        incarnation: Incarnation,
+        held: &Held,
+        log_start: Offset,
+    ) -> Result<(), FetchRefused> {
+        let fetch = FollowerFetch {
+            node,
+            incarnation,
+            fetch_offset: held.log_end,
+            durable_offset: held.durable_end,
+            log_start: held.log_start,
+        };
+        let (now, live) = (
+            self.replication.clock.now(),
+            self.replication.live_brokers(&self.topic),
+        );
+        let Ok(leader) = state.leader() else {
+            return Err(FetchRefused::NotReplica);
+        };
+        let effects = leader.on_fetch(now, &fetch, log_start, &|node| live.get(&node).copied())?;
+        self.carry_out(state, effects);
+        state.deletions.notify_waiters();
+        Ok(())
+    }
+
+    /// Deletes the records below `start` on this node, and says whether there were any. Readers and
+    /// followers hear of it at once; it is durable after a flush of the logs.
+    pub(crate) fn delete_records(&self, start: Offset) -> Result<bool, ErrorCode> {
+        let moved = self.log.begin_log_start(start);
+        let moved = moved.map_err(|error| of_log(&error))?;
+        if moved {
+            self.on_deleted();
+        }
+        Ok(moved)
+    }
+
+    /// Returns once this node and all live replicas have deleted the records below `start`: up to
+    /// where they are deleted everywhere.
+    pub(crate) async fn deleted_everywhere(&self, start: Offset) -> Result<Offset, ErrorCode> {
+        let deletions = Arc::clone(&self.lock().deletions);
+        loop {
+            // Hears of everything from here on, though it is awaited later.
+            let changed = deletions.notified();
+            let low = {
+                let mut state = self.lock();
+                let live = self.replication.all_live_brokers();
+                let leader = state.leader().map_err(|error| of_partition(&error))?;
+                let own = self.log.offsets().log_start;
+                leader.low_watermark(own, &|node| live.get(&node).copied())
+            };
+            if low >= start {
+                return Ok(low);
+            }
+            changed.await;
+        }
+    }
+
+    /// It is not copied over that connection any more.
+    pub(crate) fn end_copy(&self, records: &Arc<Marks<u32>>) {
+        let mut state = self.lock();
+        state
+            .copiers
+            .retain(|copier| !Arc::ptr_eq(&copier.records, records));
+    }
+
+    /// Time has passed, or brokers were registered, fenced or unfenced.
+    pub(crate) fn look_at_followers(&self) {
+        let live = self.replication.live_brokers(&self.topic);
+        self.with_leader(|leader| {
+            leader.check(self.replication.clock.now(), &|n| live.get(&n).copied())
+        });
+        // Nobody waits for the replica of a broker that is gone.
+        self.lock().deletions.notify_waiters();
+    }
+
+    /// The log was found damaged: another replica in sync is to lead, and this one is copied anew
+    /// then. It may come to nothing: as long as this node leads, ask again.
+    pub(crate) fn resign(&self) {
+        self.with_leader(Leader::resign);
+    }
+
+    /// The epoch that this node leads and wants to end: see [`Self::resign`].
+    pub(crate) fn resigned_in(&self) -> Option<LeaderEpoch> {
+        let mut state = self.lock();
+        let leader = state.leader().ok()?;
+        leader.has_resigned().then(|| leader.epoch())
+    }
+
+    /// The controller has answered, or has not.
+    pub(crate) fn on_proposal_answered(
+        &self,
+        proposal: &IsrProposal,
+        answer: Result<&PartitionRegistration, ErrorCode>,
+    ) {
+        let live = self.replication.live_brokers(&self.topic);
+        let now = self.replication.clock.now();
+        let registration = answer.map(registration);
+        let answer = registration.as_ref().map_err(|code| *code);
+        self.with_leader(|leader| {
+            leader.on_answer(now, proposal, answer, &|n| live.get(&n).copied())
+        });
+    }
+
+    fn with_leader(&self, event: impl FnOnce(&mut Leader) -> LeaderEffects) {
+        let mut state = self.lock();
+        state.checked_at = None;
+        if let Ok(leader) = state.leader() {
+            let effects = event(leader);
+            self.carry_out(&mut state, effects);
+        }
+    }
+
+    pub(super) fn carry_out(&self, state: &mut State, effects: LeaderEffects) {
+        if let Some(high_watermark) = effects.high_watermark {
+            state.release_committed(high_watermark);
+        }
+        if let Some(proposal) = effects.proposal {
+            self.replication.proposals.add(self.key(), proposal);
+        }
+        self.watch_followers(state);
+    }
+
+    /// Has the leader asked again when one of its followers may have fallen behind.
+    pub(super) fn watch_followers(&self, state: &mut State) {
+        let Ok(leader) = state.leader() else { return };
+        let Some(next) = leader.next_check() else {
+            return;
+        };
+        // Being asked too early costs little, and an append would move the time every time.
+        if state.checked_at.is_none_or(|at| next < at) {
+            let deadlines = &self.replication.deadlines;
+            deadlines.set(state.checked_at, next, self.key());
+            state.checked_at = Some(next);
+        }
+    }
+}
+
+/// What a partition's replicas need of its registration.
+pub(crate) fn registration(of: &PartitionRegistration) -> Registration {
+    Registration {
+        leader_epoch: of.leader_epoch,
+        partition_epoch: of.partition_epoch,
+        replicas: of.replicas.clone(),
+        isr: of.isr.clone(),
+        elr: of.elr.clone(),
+    }
+}

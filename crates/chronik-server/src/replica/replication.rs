@@ -1,0 +1,126 @@
+//! Copies of partitions between nodes.
+//!
+//! ```text
+//! leader's node                                  follower's node
+//! Partition (leading) ─► follower_session::serve ─records─► fetcher ─► Partition (following) ─► log
+//!    ▲                        ▲                      │                                 │
+//!    │ high watermark         └── what it holds ─────┴──────────── durable ◄───────────┘
+//!    └─► proposals ─► the controller's AlterPartition
+//! ```
+//!
+//! One connection per follower's node and leader's node carries all partitions (`wire`). It is also
+//! the session: the leader remembers where each copy goes on, and both sides tell only what changed,
+//! so an idle partition costs nothing. Who is in sync and what is committed, `chronik-replication`
+//! says; here are the tasks around it. Absent: which partitions are copied (`replica_manager`).
+
+mod deadlines;
+mod dirty_set;
+pub(crate) mod fetcher;
+pub(crate) mod follower_session;
+pub(crate) mod isr_proposals;
+mod recently_fenced;
+pub(crate) mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use chronik_controller::{BrokerRegistration, MetadataImage};
+use chronik_io::Clock;
+use chronik_types::{Incarnation, NodeId, PartitionId, TopicId, TopicName};
+
+pub(crate) use deadlines::Deadlines;
+pub(crate) use dirty_set::Marks;
+pub(crate) use isr_proposals::Proposals;
+use recently_fenced::JustLeft;
+
+use crate::replica::high_watermark_checkpoint::HighWatermarks;
+use crate::resources::disk_space::DiskSpace;
+
+/// A partition, by its topic's identity.
+pub(crate) type Key = (TopicId, PartitionId);
+
+/// Brokers that serve, each in its present life.
+pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, Incarnation>>;
+
+/// What all partitions of a node share for their replication.
+pub(crate) struct Replication {
+    pub(crate) node: NodeId,
+    pub(crate) clock: Clock,
+    /// How long a follower may lag and stay in sync.
+    pub(crate) lag_max: Duration,
+    /// Whether there is room for copies.
+    pub(crate) disk_space: Arc<DiskSpace>,
+    /// What is committed, for the next start.
+    pub(crate) high_watermarks: Arc<HighWatermarks>,
+    live: RwLock<LiveBrokers>,
+    /// Those of them that take records of users: whose disks have room.
+    with_room: RwLock<LiveBrokers>,
+    left: RwLock<JustLeft>,
+    /// ISRs for the controller to write.
+    pub(crate) proposals: Proposals,
+    /// When leaders want to look at their followers again.
+    pub(crate) deadlines: Deadlines,
+}
+
+impl Replication {
+    pub(crate) fn new(
+        node: NodeId,
+        clock: Clock,
+        lag_max: Duration,
+        disk_space: Arc<DiskSpace>,
+        high_watermarks: Arc<HighWatermarks>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            clock,
+            lag_max,
+            disk_space,
+            high_watermarks,
+            live: RwLock::default(),
+            with_room: RwLock::default(),
+            left: RwLock::default(),
+            proposals: Proposals::default(),
+            deadlines: Deadlines::default(),
+        })
+    }
+
+    /// Who may come to be in sync with a topic's partitions.
+    pub(crate) fn live_brokers(&self, topic: &TopicName) -> LiveBrokers {
+        if topic.is_internal() {
+            return self.all_live_brokers();
+        }
+        let with_room = self.with_room.read();
+        Arc::clone(&with_room.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Those without room, too: they keep what they have, and may still be in sync.
+    pub(crate) fn all_live_brokers(&self) -> LiveBrokers {
+        Arc::clone(&self.live.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Brokers were registered, fenced, unfenced or removed, or their disks are full or have room. What
+    /// the metadata tells of the time before this process was a broker may be long ago.
+    pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
+        let active = || image.brokers().filter(|broker| broker.is_active());
+        let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, Incarnation>| {
+            *of.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(brokers);
+        };
+        let life = |broker: &BrokerRegistration| (broker.node, broker.incarnation);
+        let live: BTreeMap<_, _> = active().map(life).collect();
+        if was_broker {
+            let before = self.all_live_brokers();
+            let mut left = self.left.write().unwrap_or_else(PoisonError::into_inner);
+            left.note(&before, &live, self.clock.now());
+        }
+        set(&self.live, live);
+        let with_room = active().filter(|broker| !broker.disk_full);
+        set(&self.with_room, with_room.map(life).collect());
+    }
+
+    /// Whether clients are still told of a broker that does not serve any more.
+    pub(crate) fn has_just_left(&self, node: NodeId) -> bool {
+        let left = self.left.read().unwrap_or_else(PoisonError::into_inner);
+        left.has(node, self.clock.now())
+    }
+}

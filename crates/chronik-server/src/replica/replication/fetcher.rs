@@ -1,0 +1,316 @@
+//! The follower's end: one task for every node whose partitions are copied here.
+//!
+//! ```text
+//! marked partitions ─► request (begin a stream, or what is held now) ─► leader ─► parts
+//!        ▲                                                                          │
+//!        └── appended, durable, truncated, a pause is over, other metadata ◄── Partition::on_part
+//! ```
+//! What became durable is told at once, though a request is waiting over there: the leader answers
+//! that one and keeps the newer. After a broken connection every stream begins anew.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::{Env, task};
+use chronik_raft::TransportFuture;
+use chronik_types::{Incarnation, Instant, LeaderEpoch, NodeId};
+use tokio::task::JoinHandle;
+
+use super::wire::{Begin, CopyRequest, Held, decode_parts};
+use super::{Key, Marks};
+use crate::peer::{Class, Key as MessageKey, Peers};
+use crate::replica::partition::{AfterPart, NextFetch, Partition};
+
+/// Requests without an answer. One waits for records over there; the others tell what is held.
+const IN_FLIGHT: usize = 4;
+const RETRY_MIN: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_millis(500);
+
+/// What is copied from one node.
+#[derive(Default)]
+pub(crate) struct Source {
+    /// Weak, as they point here.
+    partitions: Mutex<BTreeMap<Key, Weak<Partition>>>,
+    /// Partitions to look at: other metadata, or more is durable.
+    pub(crate) marks: Marks<Key>,
+}
+
+impl Source {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<Partition>>> {
+        self.partitions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It is copied from there from now on, or in another leader epoch.
+    pub(crate) fn add(&self, partition: &Arc<Partition>) {
+        let key = partition.key();
+        self.lock().insert(key, Arc::downgrade(partition));
+        self.marks.mark(key);
+    }
+
+    pub(crate) fn remove(&self, key: Key) {
+        if self.lock().remove(&key).is_some() {
+            self.marks.mark(key);
+        }
+    }
+}
+
+/// The tasks of a node that copy from others.
+pub(crate) struct Fetchers {
+    env: Env,
+    peers: Arc<Peers>,
+    /// `None` once nothing is copied any more.
+    running: Mutex<Option<BTreeMap<NodeId, Running>>>,
+}
+
+struct Running {
+    source: Arc<Source>,
+    task: JoinHandle<()>,
+}
+
+impl Fetchers {
+    pub(crate) fn new(env: Env, peers: Arc<Peers>) -> Self {
+        Self {
+            env,
+            peers,
+            running: Mutex::new(Some(BTreeMap::new())),
+        }
+    }
+
+    /// What is copied from `leader`; its task runs from the first time on.
+    pub(crate) fn source(&self, leader: NodeId, incarnation: Incarnation) -> Arc<Source> {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let begin = || {
+            let source = Arc::<Source>::default();
+            let fetcher = Fetcher {
+                env: self.env.clone(),
+                peers: Arc::clone(&self.peers),
+                leader,
+                incarnation,
+                source: Arc::clone(&source),
+            };
+            let task = task::spawn_owner(&self.env.exit, "replica fetcher", fetcher.run());
+            Running { source, task }
+        };
+        match &mut *running {
+            Some(running) => Arc::clone(&running.entry(leader).or_insert_with(begin).source),
+            None => Arc::default(),
+        }
+    }
+
+    /// Nothing is copied any more, whatever the metadata says from now on.
+    pub(crate) fn stop(&self) {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        for (_, running) in running.take().into_iter().flatten() {
+            running.task.abort();
+        }
+    }
+}
+
+struct Fetcher {
+    env: Env,
+    peers: Arc<Peers>,
+    leader: NodeId,
+    incarnation: Incarnation,
+    source: Arc<Source>,
+}
+
+/// One partition's records on their way.
+struct Stream {
+    partition: Arc<Partition>,
+    index: u32,
+    number: u32,
+    epoch: LeaderEpoch,
+    /// Whether what arrives under this number is to be taken.
+    is_open: bool,
+}
+
+/// What one connection knows.
+#[derive(Default)]
+struct Conversation {
+    streams: BTreeMap<Key, Stream>,
+    by_index: BTreeMap<u32, Key>,
+    next_index: u32,
+    /// Partitions to look at.
+    changed: BTreeSet<Key>,
+    pauses: BTreeSet<(Instant, Key)>,
+    /// Requests without an answer; answers come in their order.
+    in_flight: VecDeque<TransportFuture>,
+    /// Whether the leader's node has answered at all.
+    has_answer: bool,
+}
+
+impl Fetcher {
+    async fn run(self) {
+        let (mut pause, mut told) = (RETRY_MIN, false);
+        // They outlive a connection: nothing else has a paused partition looked at again.
+        let mut pauses = BTreeSet::new();
+        loop {
+            let mut conversation = Conversation {
+                changed: self.source.lock().keys().copied().collect(),
+                pauses,
+                ..Conversation::default()
+            };
+            let why = self.converse(&mut conversation).await;
+            pauses = conversation.pauses;
+            if conversation.has_answer {
+                (pause, told) = (RETRY_MIN, false);
+            }
+            if !told {
+                tracing::info!(event = "replica_fetcher_waits", leader = %self.leader, why, "cannot copy from a node");
+                told = true;
+            }
+            let clock = &self.env.clock;
+            clock.sleep_until(clock.now() + pause).await;
+            pause = (pause * 2).min(RETRY_MAX);
+        }
+    }
+
+    /// Copies until the connection breaks; why it did.
+    async fn converse(&self, conversation: &mut Conversation) -> String {
+        let clock = &self.env.clock;
+        loop {
+            let has_room = conversation.in_flight.len() < IN_FLIGHT;
+            if has_room {
+                conversation.changed.extend(self.source.marks.take());
+                conversation.end_pauses(clock.now());
+                let request = conversation.request(self);
+                let waits = conversation.in_flight.is_empty() && !conversation.streams.is_empty();
+                if !request.is_empty() || waits {
+                    match self.send(&request) {
+                        Ok(answer) => conversation.in_flight.push_back(answer),
+                        Err(why) => return why,
+                    }
+                    continue;
+                }
+            }
+            let pause = conversation.pauses.first().map(|(at, _)| *at);
+            let answer = async {
+                match conversation.in_flight.front_mut() {
+                    Some(answer) => answer.await,
+                    None => std::future::pending().await,
+                }
+            };
+            let answer = tokio::select! {
+                answer = answer => answer,
+                () = self.source.marks.marked(), if has_room => continue,
+                () = clock.sleep_until(pause.unwrap_or_default()), if has_room && pause.is_some() => continue,
+            };
+            conversation.in_flight.pop_front();
+            match answer {
+                Ok(bytes) => {
+                    if let Err(why) = conversation.take(self.leader, &bytes) {
+                        return why;
+                    }
+                }
+                Err(error) => return error.to_string(),
+            }
+        }
+    }
+
+    fn send(&self, request: &CopyRequest) -> Result<TransportFuture, String> {
+        let address = self.peers.address(self.leader);
+        let address = address.ok_or_else(|| "its address is not known".to_owned())?;
+        let (class, key) = (Class::Copies, MessageKey::Copy);
+        Ok(self
+            .peers
+            .call(self.leader, &address, class, key, request.encode()))
+    }
+}
+
+impl Conversation {
+    fn end_pauses(&mut self, now: Instant) {
+        while self.pauses.first().is_some_and(|(at, _)| *at <= now) {
+            self.changed
+                .extend(self.pauses.pop_first().map(|(_, key)| key));
+        }
+    }
+
+    /// What there is to say of the partitions that changed.
+    fn request(&mut self, fetcher: &Fetcher) -> CopyRequest {
+        let mut request = CopyRequest::new(fetcher.incarnation);
+        for key in std::mem::take(&mut self.changed) {
+            let partition = fetcher.source.lock().get(&key).and_then(Weak::upgrade);
+            let next = partition
+                .as_ref()
+                .map_or(NextFetch::Elsewhere, |p| p.next_fetch(fetcher.leader));
+            match (partition, next) {
+                (Some(partition), NextFetch::From(position)) => {
+                    let held = Held::from(&position);
+                    let stream = self.stream(key, partition);
+                    if stream.is_open && stream.epoch == position.leader_epoch {
+                        request.held.push((stream.index, held));
+                        continue;
+                    }
+                    stream.is_open = true;
+                    stream.epoch = position.leader_epoch;
+                    stream.number += 1;
+                    request.begin.push(Begin {
+                        index: stream.index,
+                        number: stream.number,
+                        topic: key.0,
+                        partition: key.1,
+                        leader_epoch: position.leader_epoch,
+                        last_fetched_epoch: position.last_fetched_epoch,
+                        held,
+                    });
+                }
+                // It is marked again when its log has been changed or a pause is over.
+                (Some(_), NextFetch::Later) => {}
+                (_, NextFetch::Elsewhere) | (None, _) => {
+                    if let Some(stream) = self.streams.remove(&key) {
+                        self.by_index.remove(&stream.index);
+                        request.end.push(stream.index);
+                    }
+                }
+            }
+        }
+        request
+    }
+
+    fn stream(&mut self, key: Key, partition: Arc<Partition>) -> &mut Stream {
+        let (next_index, by_index) = (&mut self.next_index, &mut self.by_index);
+        let stream = self.streams.entry(key).or_insert_with(|| {
+            *next_index += 1;
+            by_index.insert(*next_index, key);
+            Stream {
+                partition: Arc::clone(&partition),
+                index: *next_index,
+                number: 0,
+                epoch: LeaderEpoch::new(-1),
+                is_open: false,
+            }
+        });
+        stream.partition = partition;
+        stream
+    }
+
+    /// Carries out an answer.
+    fn take(&mut self, leader: NodeId, bytes: &Bytes) -> Result<(), String> {
+        let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
+        self.has_answer = true;
+        for part in parts {
+            let Some(key) = self.by_index.get(&part.index).copied() else {
+                continue;
+            };
+            let stream = self.streams.get_mut(&key);
+            let stream = stream.filter(|s| s.is_open && s.number == part.number);
+            let Some(stream) = stream else { continue };
+            match stream.partition.on_part(leader, stream.epoch, &part) {
+                AfterPart::Appended => {
+                    self.changed.insert(key);
+                }
+                AfterPart::Nothing => {}
+                AfterPart::Changing => stream.is_open = false,
+                AfterPart::Pause(until) => {
+                    stream.is_open = false;
+                    self.pauses.insert((until, key));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,314 @@
+//! The leader's end of a follower's connection: sends records as they are appended.
+//!
+//! ```text
+//! request ─► who holds what (high watermark, ISR) ─► parked ─┬─ records ───────────► answer
+//!                                                            ├─ a newer request ───► answer, park that
+//!                                                            └─ nothing for a while ► empty answer
+//! ```
+//! Reads the log's end, not only what is committed, and does not wait for this node's own sync.
+//! Absent: who may be in sync, which the partition's leader decides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::DecodeError;
+use chronik_io::task;
+use chronik_replication::FetchAnswer;
+use chronik_types::{ErrorCode, Incarnation, Instant, LeaderEpoch, NodeId, Offset};
+use tokio::sync::mpsc;
+
+use super::Marks;
+use super::wire::{Begin, CopyRequest, Held, Part, encode_parts};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::{Copier, CopyRefused, Partition};
+
+/// Bytes of records in one answer, but for the first batch.
+const ANSWER_BYTES: usize = 4 << 20;
+/// Bytes of one partition's records in an answer, so that the others have their turn.
+const PARTITION_BYTES: usize = 1 << 20;
+/// How long a request waits for something to tell.
+const PARKED_MAX: Duration = Duration::from_secs(1);
+/// How long what was committed may stay untold where no records are sent.
+const NEWS_MAX: Duration = Duration::from_millis(50);
+
+/// A request, by its number on the connection.
+pub(crate) type Numbered = (u32, Bytes);
+/// An answer to it.
+pub(crate) type Answered = (u32, Vec<Bytes>);
+
+/// One partition that is copied over this connection.
+struct Copy {
+    partition: Arc<Partition>,
+    number: u32,
+    epoch: LeaderEpoch,
+    /// Where what is sent next begins.
+    next: Offset,
+    /// The high watermark and the log's start that the follower knows.
+    told: (Offset, Offset),
+}
+
+struct Session {
+    replicas: Arc<ReplicaManager>,
+    follower: NodeId,
+    copies: BTreeMap<u32, Copy>,
+    /// Copies with new records, or which are no more.
+    records: Arc<Marks<u32>>,
+    /// Copies of which more is committed.
+    news: Arc<Marks<u32>>,
+    /// What could not begin or go on.
+    refused: Vec<Part>,
+    /// The copy that had its turn last.
+    last: u32,
+}
+
+/// Serves a follower's node until its requests end.
+pub(crate) async fn serve(
+    replicas: Arc<ReplicaManager>,
+    follower: NodeId,
+    mut requests: mpsc::Receiver<Numbered>,
+    answers: mpsc::Sender<Answered>,
+) -> Result<(), DecodeError> {
+    let clock = replicas.replication().clock.clone();
+    let mut session = Session {
+        replicas,
+        follower,
+        copies: BTreeMap::new(),
+        records: Arc::default(),
+        news: Arc::default(),
+        refused: Vec::new(),
+        last: 0,
+    };
+    let mut parked: Option<(u32, Instant)> = None;
+    loop {
+        if let Some((correlation, _)) = parked {
+            let parts = session.collect().await;
+            if !parts.is_empty() {
+                parked = None;
+                if answers
+                    .send((correlation, encode_parts(parts)))
+                    .await
+                    .is_err()
+                {
+                    return Ok(());
+                }
+            }
+        }
+        let until = parked.map_or_else(|| clock.now(), |(_, until)| until);
+        let over = tokio::select! {
+            biased;
+            request = requests.recv() => {
+                let Some((correlation, body)) = request else { return Ok(()) };
+                let before = parked.replace((correlation, clock.now() + PARKED_MAX));
+                session.obey(CopyRequest::decode(&body)?);
+                before
+            }
+            () = session.records.marked(), if parked.is_some() => None,
+            () = session.news.marked(), if parked.is_some() => {
+                let soon = clock.now() + NEWS_MAX;
+                parked = parked.map(|(correlation, until)| (correlation, until.min(soon)));
+                None
+            }
+            () = clock.sleep_until(until), if parked.is_some() => parked.take(),
+        };
+        if let Some((correlation, _)) = over {
+            let news = session.take_news();
+            if answers
+                .send((correlation, encode_parts(news)))
+                .await
+                .is_err()
+            {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl Session {
+    fn obey(&mut self, request: CopyRequest) {
+        for index in request.end {
+            self.forget(index);
+        }
+        for begin in &request.begin {
+            if let Err(refused) = self.begin(request.incarnation, begin) {
+                self.refuse(begin.index, begin.number, &refused);
+            }
+        }
+        for (index, held) in request.held {
+            self.report(request.incarnation, index, &held);
+        }
+    }
+
+    fn begin(&mut self, incarnation: Incarnation, begin: &Begin) -> Result<(), CopyRefused> {
+        self.forget(begin.index);
+        let partition = self.replicas.get(begin.topic, begin.partition)?;
+        let copier = Copier {
+            node: self.follower,
+            incarnation,
+            index: begin.index,
+            records: Arc::clone(&self.records),
+            news: Arc::clone(&self.news),
+        };
+        partition.begin_copy(copier, begin)?;
+        let copy = Copy {
+            partition,
+            number: begin.number,
+            epoch: begin.leader_epoch,
+            next: begin.held.log_end,
+            told: (begin.held.high_watermark, begin.held.log_start),
+        };
+        self.copies.insert(begin.index, copy);
+        self.records.mark(begin.index);
+        // Perhaps there is nothing to send, but something to tell.
+        self.news.mark(begin.index);
+        Ok(())
+    }
+
+    fn report(&mut self, incarnation: Incarnation, index: u32, held: &Held) {
+        // One that ended has been told so, or will be.
+        let Some(copy) = self.copies.get_mut(&index) else {
+            return;
+        };
+        copy.told.0 = copy.told.0.max(held.high_watermark);
+        if held.log_start < copy.told.1 {
+            // Its log may have been busy when it heard of the deletion.
+            copy.told.1 = held.log_start;
+            self.news.mark(index);
+        }
+        let (partition, epoch) = (Arc::clone(&copy.partition), copy.epoch);
+        if let Err(refused) = partition.on_copied(self.follower, incarnation, epoch, held) {
+            let number = copy.number;
+            self.forget(index);
+            self.refuse(index, number, &refused);
+        }
+    }
+
+    fn refuse(&mut self, index: u32, number: u32, refused: &CopyRefused) {
+        self.refused.push(Part {
+            index,
+            number,
+            answer: refused.answer(),
+            records: Bytes::new(),
+        });
+        self.records.mark(index);
+    }
+
+    fn forget(&mut self, index: u32) {
+        if let Some(copy) = self.copies.remove(&index) {
+            copy.partition.end_copy(&self.records);
+        }
+    }
+
+    /// What is to be told at once, with everything else that there is to tell.
+    async fn collect(&mut self) -> Vec<Part> {
+        let mut parts = std::mem::take(&mut self.refused);
+        let marked = self.records.take();
+        let (first, then): (Vec<_>, Vec<_>) = marked.into_iter().partition(|at| *at > self.last);
+        let mut left = ANSWER_BYTES;
+        for index in first.into_iter().chain(then) {
+            if left == 0 {
+                self.records.mark(index);
+                continue;
+            }
+            let Some(copy) = self.copies.get_mut(&index) else {
+                continue;
+            };
+            match copy.read(left).await {
+                Ok(None) => {}
+                Ok(Some((part, has_more))) => {
+                    left = left.saturating_sub(part.records.len());
+                    self.last = index;
+                    if has_more {
+                        self.records.mark(index);
+                    }
+                    parts.push(Part { index, ..part });
+                }
+                Err(refused) => {
+                    let number = copy.number;
+                    self.forget(index);
+                    parts.push(Part {
+                        index,
+                        number,
+                        answer: refused.answer(),
+                        records: Bytes::new(),
+                    });
+                }
+            }
+        }
+        if !parts.is_empty() {
+            parts.extend(self.take_news());
+        }
+        parts
+    }
+
+    fn take_news(&mut self) -> Vec<Part> {
+        let mut news = Vec::new();
+        for index in self.news.take() {
+            if let Some(copy) = self.copies.get_mut(&index)
+                && let Ok(positions) = copy.partition.positions(Some(copy.epoch))
+                && (positions.high_watermark > copy.told.0 || positions.log_start > copy.told.1)
+            {
+                copy.told = (positions.high_watermark, positions.log_start);
+                news.push(Part {
+                    index,
+                    number: copy.number,
+                    answer: answer(positions.high_watermark, positions.log_start),
+                    records: Bytes::new(),
+                });
+            }
+        }
+        news
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        for copy in self.copies.values() {
+            copy.partition.end_copy(&self.records);
+        }
+    }
+}
+
+impl Copy {
+    /// The next records, and whether there are more; `None` if there are none.
+    async fn read(&mut self, left: usize) -> Result<Option<(Part, bool)>, CopyRefused> {
+        let positions = self.partition.positions(Some(self.epoch))?;
+        let (mut from, log) = (self.next, Arc::clone(&self.partition.log));
+        if from < positions.log_start && from == self.partition.copied_from(positions.log_start) {
+            from = positions.log_start;
+        }
+        let upto = log.offsets().log_end;
+        let bytes = left.min(PARTITION_BYTES);
+        let read = match log.is_recent(from) {
+            true => log.read(from, bytes, upto, true),
+            false => task::blocking(move || log.read(from, bytes, upto, true)).await,
+        };
+        let read = read.map_err(|error| CopyRefused::read(&error, positions.log_start))?;
+        if read.batches.is_empty() {
+            return Ok(None);
+        }
+        self.next = read.next_offset;
+        self.told = (positions.high_watermark, positions.log_start);
+        let part = Part {
+            index: 0,
+            number: self.number,
+            answer: FetchAnswer {
+                has_records: true,
+                ..answer(positions.high_watermark, positions.log_start)
+            },
+            records: read.batches,
+        };
+        Ok(Some((part, self.next < upto)))
+    }
+}
+
+fn answer(high_watermark: Offset, log_start: Offset) -> FetchAnswer {
+    FetchAnswer {
+        error: ErrorCode::None,
+        diverging: None,
+        high_watermark: Some(high_watermark),
+        log_start: Some(log_start),
+        has_records: false,
+    }
+}

@@ -1,0 +1,8 @@
+//! What the node has a limited amount of: memory, disk space, its data directory, read bandwidth.
+//!
+//! Absent: partitions and requests.
+
+pub(crate) mod cold_read_throttle;
+pub(crate) mod data_dir;
+pub(crate) mod disk_space;
+pub(crate) mod memory_budget;

@@ -1,0 +1,9 @@
+//! The background loops of a broker.
+//!
+//! Absent: request handling (`api`).
+
+pub(crate) mod lifecycle;
+pub(crate) mod liveness_probe;
+pub(crate) mod metadata_publisher;
+pub(crate) mod partition_maintenance;
+pub(crate) mod retention;

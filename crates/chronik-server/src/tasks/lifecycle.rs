@@ -1,0 +1,439 @@
+//! The broker's life: form the cluster if there is none, register, catch up, unfence, stay, leave.
+//!
+//! ```text
+//! Joining ─(a leader answers CreateCluster)─► Registering ─(registered at index i)─► CatchingUp
+//!   CatchingUp ─(own image ≥ i)─► unfence ─► Ready ─(heartbeats)─► hand over ─► gone
+//!   any failure ─► again after a pause        fenced for a silence ─► unfence
+//!   registered, and then replaced or removed ─► the process ends
+//!   refused as a duplicate for too long ─► the process ends
+//! ```
+//!
+//! A process has one life as a broker: a place that another one has, it never takes back.
+//! Runs beside everything else: no stage of start-up waits for it. Each step is idempotent and
+//! retried through leader changes. A line in the log claims a step only once it is applied.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use chronik_controller::{
+    AlterConfigOp, ApiError, BrokerRegistration, ConfigAlteration, ConfigResource,
+    ControllerRequest, ControllerResponse, CreateCluster, DirectoryState, IncrementalAlterConfigs,
+    Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus, WantedStatus,
+};
+use chronik_io::{Exit, ExitCode};
+use chronik_raft::RaftNode;
+use chronik_types::{ClusterId, ErrorCode, Incarnation, LogIndex, NodeId};
+
+use crate::broker::Shared;
+use crate::metadata::broker_sessions::PAUSE;
+use crate::metadata::controller_client::Heard;
+use crate::metadata::controller_error::ControllerError;
+use crate::metadata::duplicate_node_id::Duplicate;
+use crate::peer;
+use crate::settings::features::{SUPPORTED, supported};
+use crate::telemetry::health::Stage;
+
+const RETRY_MIN: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+/// How long the controller may take for a step.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// For handing over at a stop.
+const LEAVE_MAX: Duration = Duration::from_secs(3);
+
+/// PLAINTEXT, the only protocol of a listener so far.
+const PLAINTEXT: i16 = 0;
+
+/// Why a step must be tried again.
+enum Failed {
+    Controller(ControllerError),
+    Answer(ApiError),
+}
+
+impl std::fmt::Display for Failed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Controller(error) => error.fmt(f),
+            Self::Answer(error) => error.fmt(f),
+        }
+    }
+}
+
+/// Runs for ever: brings the broker to serve, then keeps it in the cluster.
+pub(crate) async fn run(node: Arc<Shared>) {
+    let (mut pause, mut told) = (RETRY_MIN, None);
+    let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
+    tell_first_steps(&node).await;
+    loop {
+        let tried = attempt(&node).await;
+        let is_duplicate = matches!(
+            &tried,
+            Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration
+        );
+        duplicate.note(is_duplicate).await;
+        match tried {
+            Ok(incarnation) => return stay(&node, incarnation).await,
+            // The controller knows another life of this broker, or none.
+            Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
+                end_as_replaced(&node.env.exit).await
+            }
+            // The same refusal again is no news.
+            Err(Failed::Answer(error)) if told == Some(error.code) => {}
+            Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
+                told = Some(error.code);
+                tracing::warn!(event = "duplicate_node", %error, "this node is registered with another directory: waiting until that one's session has ended");
+            }
+            Err(Failed::Answer(error)) if error.code == ErrorCode::InvalidRegistration => {
+                told = Some(error.code);
+                tracing::warn!(event = "duplicate_directory", %error, "the data directory is a copy of another node's: start this node with an empty one, or unregister the other if that is gone for good");
+            }
+            Err(Failed::Answer(error)) if error.code == ErrorCode::UnsupportedVersion => {
+                told = Some(error.code);
+                tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not work at the cluster's feature levels: run the version that the other nodes have");
+            }
+            Err(failed) => {
+                tracing::debug!(event = "lifecycle_retry", stage = %node.health.stage(), "{failed}");
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(RETRY_MAX);
+    }
+}
+
+/// What everything waits for at a start, once it is there.
+async fn tell_first_steps(node: &Shared) {
+    node.health.enter(Stage::Joining);
+    let cluster_id = formed(node).await;
+    tracing::info!(event = "in_cluster", %cluster_id, node_id = %node.config.node_id, "this node belongs to a cluster");
+    let leader = node.controller.leader().await;
+    tracing::info!(event = "leader_known", %leader, "the metadata log has a leader");
+}
+
+async fn attempt(node: &Shared) -> Result<Incarnation, Failed> {
+    let incarnation = match node.incarnation() {
+        Some(incarnation) => incarnation,
+        None => begin(node).await?,
+    };
+    if let Some(news) = disk_news(node, &node.image()) {
+        set_status(node, incarnation, news).await?;
+    }
+    set_status(node, incarnation, WantedStatus::Unfenced).await?;
+    share_min_isr(node).await?;
+    node.health.enter(Stage::Ready);
+    Ok(incarnation)
+}
+
+/// Registers, and waits until this node knows of it.
+async fn begin(node: &Shared) -> Result<Incarnation, Failed> {
+    node.health.enter(Stage::Joining);
+    let cluster_id = formed(node).await;
+    form(node, cluster_id).await?;
+    node.health.enter(Stage::Registering);
+    let (index, incarnation) = register(node, cluster_id).await?;
+    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %incarnation, index = %index, "broker registered");
+    // At once: the metadata log does not come any more if another process replaces this one now.
+    node.incarnation.send_replace(Some(incarnation));
+    node.health.enter(Stage::CatchingUp);
+    node.published(index).await;
+    Ok(incarnation)
+}
+
+/// Says that the broker is there, and unfences it when it was fenced for a silence. Whoever has been
+/// replaced ends: two processes must not be one broker. While the disk hangs nothing is said, so that
+/// others take over what cannot be written here; that it is full is said.
+async fn stay(node: &Shared, incarnation: Incarnation) {
+    let (clock, me) = (&node.env.clock, node.config.node_id);
+    let interval = node.config.broker_heartbeat_interval;
+    let hung_after = node.config.broker_session_timeout / 2;
+    let (mut images, mut leadership) = (node.image.clone(), node.controller.leadership());
+    let (mut next, mut is_hung, mut awake_since) = (clock.now(), false, clock.now());
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        let Some(ours) = image
+            .broker(me)
+            .filter(|ours| ours.incarnation == incarnation)
+        else {
+            end_as_replaced(&node.env.exit).await;
+        };
+        let writing = node.replicas.logs().writing_for();
+        let writing = writing.map(|time| time.min(clock.now().since(awake_since)));
+        let hangs = has_others(&image, me) && writing > Some(hung_after);
+        if hangs && !is_hung {
+            tracing::error!(
+                event = "disk_hangs",
+                "a write of the journal does not end: others take over unless it does soon"
+            );
+        }
+        is_hung = hangs;
+        if ours.fenced && !ours.shutting_down && !is_hung {
+            tracing::warn!(
+                event = "was_fenced",
+                "the cluster had not heard of this broker for too long"
+            );
+            let unfenced = set_status(node, incarnation, WantedStatus::Unfenced);
+            if !matches!(tokio::time::timeout(RETRY_MAX, unfenced).await, Ok(Ok(()))) {
+                tokio::time::sleep(RETRY_MIN).await;
+            }
+        }
+        if let Some(news) = disk_news(node, &image).filter(|_| !is_hung) {
+            // If it comes to nothing, the image says so, and it is tried again with the next heartbeat.
+            let told = set_status(node, incarnation, news);
+            let _ = tokio::time::timeout(RETRY_MAX, told).await;
+        }
+        let due = next;
+        let changed = tokio::select! {
+            () = clock.sleep_until(due) => None,
+            changed = images.changed() => Some(changed),
+            () = node.disk_space.changed() => Some(Ok(())),
+            changed = leadership.changed() => {
+                // Whoever leads now has not heard this broker yet.
+                next = clock.now();
+                Some(changed)
+            }
+        };
+        if clock.now() > due + PAUSE {
+            // This process did not run: no write has taken so long.
+            awake_since = clock.now();
+        }
+        match changed {
+            None => {
+                let heard = match is_hung {
+                    true => Heard::Yes,
+                    false => node.controller.heartbeat(incarnation, clock.now()).await,
+                };
+                next = clock.now()
+                    + match heard {
+                        Heard::Yes => interval,
+                        Heard::No => RETRY_MIN * 5,
+                        Heard::Replaced => end_as_replaced(&node.env.exit).await,
+                    };
+            }
+            Some(Ok(())) => {}
+            // The publisher is gone: the node is ending.
+            Some(Err(_)) => std::future::pending().await,
+        }
+    }
+}
+
+/// Ends this process: the cluster has said that its life as a broker is over.
+pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
+    let reason = "another process has registered as this node, or the node was removed";
+    exit.fatal(ExitCode::Replaced, reason).await
+}
+
+fn has_others(image: &MetadataImage, me: NodeId) -> bool {
+    let mut others = image.brokers().filter(|broker| broker.node != me);
+    others.any(BrokerRegistration::is_active)
+}
+
+/// What the cluster does not know yet about this node's disk. A lone node does not write that it is
+/// full: nobody would take over.
+fn disk_news(node: &Shared, image: &MetadataImage) -> Option<WantedStatus> {
+    let me = node.config.node_id;
+    let known = image.broker(me)?.disk_full;
+    match (known, node.disk_space.is_full()) {
+        (false, true) if has_others(image, me) => Some(WantedStatus::DiskFull),
+        (true, false) => Some(WantedStatus::DiskFreed),
+        _ => None,
+    }
+}
+
+/// Hands over what this broker leads, partitions and the metadata log, if there is somebody to take
+/// it. Nothing acknowledged depends on it, so it gives up soon.
+pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
+    let (image, me) = (node.image(), node.config.node_id);
+    let others: Vec<NodeId> = image
+        .brokers()
+        .filter(|broker| broker.is_active() && broker.node != me)
+        .map(|broker| broker.node)
+        .collect();
+    let Some(incarnation) = node.incarnation().filter(|_| !others.is_empty()) else {
+        return;
+    };
+    let left = async {
+        if let Err(failed) = set_status(node, incarnation, WantedStatus::ShuttingDown).await {
+            tracing::warn!(
+                event = "not_handed_over",
+                "partitions are not handed over: {failed}"
+            );
+        }
+        let mut leadership = raft.leadership();
+        let is_local = leadership.borrow().is_local;
+        let members = raft.metrics().members.into_iter();
+        let heir = members
+            .filter(|m| is_local && m.voter && others.contains(&m.member.node_id))
+            .max_by_key(|m| m.matched);
+        if let Some(heir) = heir {
+            raft.transfer_leadership(heir.member).await;
+            // An error says that Raft has ended.
+            let _ = leadership.wait_for(|now| !now.is_local).await;
+        }
+    };
+    let left = async {
+        left.await;
+        // Nobody need wait for the end of its session.
+        if let Err(failed) = set_status(node, incarnation, WantedStatus::Fenced).await {
+            tracing::debug!(
+                event = "not_signed_off",
+                "the cluster learns later that this node is gone: {failed}"
+            );
+        }
+    };
+    if tokio::time::timeout(LEAVE_MAX, left).await.is_err() {
+        tracing::warn!(
+            event = "not_handed_over",
+            "handing over takes too long: others will notice that this node is gone"
+        );
+    }
+}
+
+async fn set_status(
+    node: &Shared,
+    incarnation: Incarnation,
+    status: WantedStatus,
+) -> Result<(), Failed> {
+    let request = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
+        node: node.config.node_id,
+        incarnation,
+        status,
+    });
+    let (index, response) = submit(node, request).await?;
+    match response {
+        ControllerResponse::UpdateBrokerStatus(result) => result.map_err(Failed::Answer)?,
+        _ => unreachable!("the controller answers what was asked"),
+    }
+    node.published(index).await;
+    Ok(())
+}
+
+async fn submit(
+    node: &Shared,
+    request: ControllerRequest,
+) -> Result<(LogIndex, ControllerResponse), Failed> {
+    let answer = node.controller.submit(request);
+    if let Ok(answer) = tokio::time::timeout(ANSWER_MAX, answer).await {
+        return answer.map_err(Failed::Controller);
+    }
+    // Perhaps the connection is dead. A broker that is registered learns that from its heartbeats.
+    let leader = node.controller.current_leader();
+    if let Some(leader) = leader.filter(|leader| *leader != node.config.node_id) {
+        node.peers.hang_up(leader, peer::Class::Control);
+    }
+    let unknown = ControllerError::NotController { leader: None };
+    Err(Failed::Controller(unknown))
+}
+
+/// Waits until the voters have agreed on a cluster.
+async fn formed(node: &Shared) -> ClusterId {
+    let mut known = node.data_dir.cluster_id();
+    let formed = known.wait_for(Option::is_some).await.map(|id| *id);
+    match formed {
+        Ok(Some(cluster_id)) => cluster_id,
+        // The sender lives in what `node` holds.
+        Ok(None) | Err(_) => std::future::pending().await,
+    }
+}
+
+/// The first decision of a new cluster; repeating it changes nothing.
+async fn form(node: &Shared, cluster_id: ClusterId) -> Result<(), Failed> {
+    if node.image().cluster_id() == Some(cluster_id) {
+        return Ok(());
+    }
+    let request = ControllerRequest::CreateCluster(CreateCluster {
+        cluster_id,
+        default_durability: node.config.durability,
+        features: SUPPORTED
+            .iter()
+            .map(|feature| (feature.name.to_owned(), feature.max))
+            .collect(),
+    });
+    let (index, response) = submit(node, request).await?;
+    match response {
+        ControllerResponse::CreateCluster(result) => result.map_err(Failed::Answer)?,
+        _ => unreachable!("the controller answers what was asked"),
+    }
+    node.published(index).await;
+    Ok(())
+}
+
+/// The node's own `min.insync.replicas` becomes the cluster's where that has none: what leaders
+/// acknowledge and whom the controller elects must rest on the same number. A refusal is final, and
+/// a node without a share in this serves all the same. A number that the cluster has stays, and a node
+/// that was given another one says so.
+async fn share_min_isr(node: &Shared) -> Result<(), Failed> {
+    const NAME: &str = "min.insync.replicas";
+    let own = node.config.given(NAME).filter(|text| !text.is_empty());
+    let Some(own) = own else {
+        return Ok(());
+    };
+    let image = node.image();
+    if let Some(kept) = image.config(&ConfigResource::ClusterDefault, NAME) {
+        if kept.trim() != own.trim() {
+            tracing::warn!(
+                event = "min_isr_kept",
+                asked = own,
+                value = kept,
+                "min.insync.replicas of this node's settings has no effect, because the cluster has a value: correct the settings, or change it with `chronik config set --cluster min.insync.replicas=N`"
+            );
+        }
+        return Ok(());
+    }
+    let alteration = ConfigAlteration {
+        resource: ConfigResource::ClusterDefault,
+        ops: vec![(NAME.to_owned(), AlterConfigOp::Set(Some(own.to_owned())))],
+        replace: false,
+    };
+    let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+        resources: vec![alteration],
+        validate_only: false,
+    });
+    let (index, response) = submit(node, request).await?;
+    match response {
+        ControllerResponse::IncrementalAlterConfigs(results) => {
+            for (_, result) in results {
+                if let Err(error) = result {
+                    tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas of this node's settings counts for no topic");
+                }
+            }
+        }
+        _ => unreachable!("the controller answers what was asked"),
+    }
+    node.published(index).await;
+    Ok(())
+}
+
+async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, Incarnation), Failed> {
+    let clients = node.advertised.iter().map(|e| (e.name.as_str(), e));
+    let nodes = node.internal.iter().map(|e| (peer::LISTENER, e));
+    let request = ControllerRequest::RegisterBroker(RegisterBroker {
+        node: node.config.node_id,
+        cluster_id,
+        incarnation_id: node.replicas.incarnation_id(),
+        directory_id: node.data_dir.directory_id,
+        directory_state: match node.previous_incarnation {
+            Some(_) => DirectoryState::Clean,
+            None => DirectoryState::Intact,
+        },
+        previous_incarnation: node.previous_incarnation,
+        damaged: node.damaged.clone(),
+        unsynced: node.unsynced.clone(),
+        listeners: clients
+            .chain(nodes)
+            .map(|(name, endpoint)| Listener {
+                name: name.to_owned(),
+                host: endpoint.host.clone(),
+                port: endpoint.port,
+                security_protocol: PLAINTEXT,
+            })
+            .collect(),
+        rack: node.config.rack.clone(),
+        features: supported(),
+    });
+    node.asked_to_register.store(true, Ordering::Relaxed);
+    let (index, response) = submit(node, request).await?;
+    match response {
+        ControllerResponse::RegisterBroker(Ok(incarnation)) => Ok((index, incarnation)),
+        ControllerResponse::RegisterBroker(Err(error)) => Err(Failed::Answer(error)),
+        _ => unreachable!("the controller answers what was asked"),
+    }
+}

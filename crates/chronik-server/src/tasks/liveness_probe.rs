@@ -1,0 +1,67 @@
+//! Finds out whether a broker's process is gone, without waiting for its session to end.
+//!
+//! Where nobody listens any more the operating system refuses at once; a machine or network that is
+//! gone says nothing, and its session ends as usual.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::net;
+use chronik_types::NodeId;
+
+use crate::broker::Shared;
+use crate::metadata::broker_sessions::BrokerSessions;
+
+/// Between two attempts: a process that starts again may listen by then.
+const AGAIN: Duration = Duration::from_millis(30);
+const ATTEMPTS: u32 = 6;
+/// So many refusals in a row tell that nobody is there.
+const REFUSED: u32 = 2;
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+
+/// Looks after brokers that may be gone, for ever.
+pub(crate) async fn probe_suspects(node: Arc<Shared>, sessions: Arc<BrokerSessions>) {
+    loop {
+        for suspect in sessions.suspects().await {
+            if suspect != node.config.node_id {
+                let (node, sessions) = (Arc::clone(&node), Arc::clone(&sessions));
+                tokio::spawn(async move { probe(&node, &sessions, suspect).await });
+            }
+        }
+    }
+}
+
+async fn probe(node: &Shared, sessions: &BrokerSessions, suspect: NodeId) {
+    let incarnation = node.image().broker(suspect).map(|b| b.incarnation);
+    let address = node.peers.address(suspect);
+    let (Some(incarnation), Some(address)) = (incarnation, address) else {
+        return;
+    };
+    let mut refused = 0;
+    for _ in 0..ATTEMPTS {
+        let connected = tokio::time::timeout(CONNECT_MAX, net::connect(&address)).await;
+        refused = match connected {
+            // A process that ends closes its connections before its listener, or after.
+            Ok(Ok(_)) => 0,
+            Ok(Err(error)) if is_refusal(&error) => refused + 1,
+            Ok(Err(_)) | Err(_) => return,
+        };
+        if refused == REFUSED {
+            break;
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+    if refused < REFUSED {
+        return;
+    }
+    tracing::info!(event = "broker_gone", node = %suspect, %incarnation, "nobody listens where a broker did");
+    sessions.gone(suspect, incarnation, node.env.clock.now());
+}
+
+fn is_refusal(error: &std::io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset
+    )
+}

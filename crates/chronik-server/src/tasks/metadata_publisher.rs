@@ -1,0 +1,54 @@
+//! Carries metadata changes to this node's partitions, then shows the new image to requests.
+//!
+//! The order matters: a request that sees a topic in the image finds its partition here.
+//! Keeps I4: images are shown in the order of the metadata log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::MetadataImage;
+use chronik_raft::MetadataFeed;
+use tokio::sync::watch;
+
+use crate::coordinator::GroupCoordinator;
+use crate::peer::Peers;
+use crate::replica::manager::ReplicaManager;
+
+/// Between two attempts to give logs their durability class.
+const CLASS_RETRY: Duration = Duration::from_secs(1);
+
+/// Runs until the metadata log ends.
+pub(crate) async fn publish(
+    mut feed: MetadataFeed,
+    replicas: Arc<ReplicaManager>,
+    groups: Arc<GroupCoordinator>,
+    peers: Arc<Peers>,
+    image: watch::Sender<Arc<MetadataImage>>,
+) {
+    let mut retry = tokio::time::interval(CLASS_RETRY);
+    loop {
+        let update = tokio::select! {
+            biased;
+            _ = retry.tick(), if replicas.owes_class() => {
+                // Here, so that it happens between two changes.
+                let shown = Arc::clone(&image.borrow());
+                replicas.apply_configs(&shown).await;
+                retry.reset();
+                continue;
+            }
+            update = feed.next() => update,
+        };
+        let Some(update) = update else { return };
+        if !update.delta.brokers.is_empty() {
+            peers.set_addresses(&update.image);
+        }
+        replicas.apply(&update.image, &update.delta).await;
+        groups.apply(&update.image, &update.delta);
+        tracing::trace!(
+            target: "chronik::metadata",
+            index = update.image.applied().map(chronik_types::LogIndex::get),
+            "published"
+        );
+        image.send_replace(update.image);
+    }
+}

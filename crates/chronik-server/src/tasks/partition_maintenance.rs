@@ -1,0 +1,96 @@
+//! What the cluster does for its partitions by itself: leaderships go back to preferred replicas, and
+//! topics of coordinators get the replicas that they lack.
+//!
+//! The node that leads the metadata log asks its controller; every decision is small, so it asks again
+//! until nothing is left, and after an addition of replicas when the image has changed: a new one in sync
+//! makes room for the next. Absent: the rules, which are the controller's.
+
+use std::sync::Arc;
+
+use chronik_controller::{ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas};
+use chronik_raft::RaftNode;
+
+use crate::broker::Shared;
+use crate::settings::internal_topics::CONSUMER_OFFSETS;
+
+/// Runs for ever.
+pub(crate) async fn run(node: Arc<Shared>, raft: RaftNode) {
+    tokio::join!(balance(&node, &raft), raise(&node, &raft));
+}
+
+/// Gives leaderships back to the replicas that are to have them.
+async fn balance(node: &Shared, raft: &RaftNode) {
+    let (clock, interval) = (&node.env.clock, node.config.leader_balance_interval);
+    if !node.config.leader_balance {
+        return;
+    }
+    loop {
+        clock.sleep_until(clock.now() + interval).await;
+        let mut are_more = raft.leadership().borrow().is_local;
+        while are_more {
+            let request = ControllerRequest::BalanceLeaders;
+            are_more = match node.controller.submit(request).await {
+                Ok((_, ControllerResponse::BalanceLeaders(balanced))) => {
+                    if balanced.moved > 0 {
+                        tracing::info!(
+                            event = "leaders_balanced",
+                            moved = balanced.moved,
+                            "preferred replicas lead again"
+                        );
+                    }
+                    balanced.are_more
+                }
+                // Whoever leads now has a timer of its own.
+                Ok(_) | Err(_) => false,
+            };
+        }
+    }
+}
+
+/// Adds replicas to what coordinators keep, where a cluster has grown.
+async fn raise(node: &Shared, raft: &RaftNode) {
+    let factor = usize::try_from(node.config.groups.offsets_replication_factor).unwrap_or(1);
+    let (mut images, mut leadership) = (node.image.clone(), raft.leadership());
+    let mut is_told = false;
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        let is_local = leadership.borrow_and_update().is_local;
+        let lacks = is_local && lacks_replicas(&image, factor);
+        if lacks {
+            let wanted = vec![WantedReplicas {
+                topic: CONSUMER_OFFSETS.to_owned(),
+                factor,
+            }];
+            let request = ControllerRequest::RaiseInternalTopics { wanted };
+            if let Ok((_, ControllerResponse::RaiseInternalTopics { added: 1.. })) =
+                node.controller.submit(request).await
+                && !std::mem::replace(&mut is_told, true)
+            {
+                tracing::info!(
+                    event = "replicas_added",
+                    topic = CONSUMER_OFFSETS,
+                    "a topic gets replicas that it lacked"
+                );
+            }
+        }
+        is_told &= lacks;
+        let changed = tokio::select! {
+            changed = images.changed() => changed,
+            changed = leadership.changed() => changed,
+        };
+        if changed.is_err() {
+            // The node is ending.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+fn lacks_replicas(image: &MetadataImage, factor: usize) -> bool {
+    let wanted = factor.min(image.brokers().filter(|broker| broker.is_active()).count());
+    let topic = image.topic(CONSUMER_OFFSETS);
+    topic.is_some_and(|topic| {
+        topic
+            .partitions()
+            .any(|(_, state)| state.replicas.len() < wanted)
+    })
+}

@@ -1,0 +1,56 @@
+//! Retention: every partition is looked at now and then, and what is too old or too much goes.
+//!
+//! Absent: what exactly may go, which is the log's (`chronik-log`).
+
+use std::time::Duration;
+
+use crate::broker::Shared;
+use crate::replica::partition::Partition;
+
+/// When a node looks first, at the latest; as Kafka, which leaves a start to what is urgent.
+const FIRST_MAX: Duration = Duration::from_secs(30);
+
+/// Deletes what the topics' retention does not keep, now and then.
+pub(crate) async fn run(node: &Shared) {
+    let interval = node.config.retention_check_interval;
+    tokio::time::sleep(interval.min(FIRST_MAX)).await;
+    let mut ticks = tokio::time::interval(interval);
+    loop {
+        ticks.tick().await;
+        let mut waiting = Vec::new();
+        for partition in node.replicas.all() {
+            if apply(node, &partition).await {
+                waiting.push(partition);
+            }
+        }
+        // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
+        if !waiting.is_empty() && node.replicas.logs().checkpoint().await.is_ok() {
+            for partition in waiting {
+                apply(node, &partition).await;
+            }
+        }
+    }
+}
+
+/// Whether more is to go after a checkpoint.
+async fn apply(node: &Shared, partition: &Partition) -> bool {
+    let now = node.env.clock.wall();
+    let upto = match partition.positions(None) {
+        Ok(positions) => positions.high_watermark,
+        // What is too old or too much its leader knows; here only files below the start go.
+        Err(_) => partition.log.offsets().log_start,
+    };
+    match partition.log.apply_retention(now, upto).await {
+        Ok(retained) => {
+            if retained.freed > 0 {
+                partition.on_deleted();
+                tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, "deleted old segments");
+            }
+            retained.wants_checkpoint
+        }
+        Err(error) => {
+            tracing::warn!(event = "retention_failed", topic = %partition.topic, partition = %partition.partition, %error, "cannot delete old segments");
+            false
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Metrics, health and log levels.
+//!
+//! Absent: node state. Callers pass the values in.
+
+pub(crate) mod health;
+pub(crate) mod log_levels;
+pub(crate) mod log_once;
+pub(crate) mod metrics;
+pub(crate) mod topic_metrics;
