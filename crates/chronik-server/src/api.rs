@@ -21,7 +21,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod elect_leaders;
-pub(crate) mod fetch;
+mod fetch;
 mod find_coordinator;
 mod groups;
 mod incremental_alter_configs;
@@ -37,9 +37,10 @@ mod update_features;
 
 use std::fmt;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use chronik_log::Loan;
 use chronik_protocol::{
@@ -47,11 +48,8 @@ use chronik_protocol::{
     decode_request_header, encode_response_around,
 };
 
-pub(crate) use crate::broker::fetch_session::FetchSessions;
-
 use crate::broker::Shared;
-use crate::listener::kafka::PendingAnswer;
-use crate::net::{ConnectionInfo, Frame, Reply};
+use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 
 /// Every API that clients are served, by key.
@@ -136,6 +134,20 @@ impl<R> From<R> for Handled<R> {
         }
     }
 }
+
+/// What handlers may know about the connection a request came on.
+#[derive(Debug)]
+pub(crate) struct ConnectionInfo {
+    /// The name of the listener it came in on.
+    pub(crate) listener: Arc<str>,
+    /// The client's address.
+    pub(crate) peer: SocketAddr,
+    /// Name and version of the client's software, once ApiVersions told them.
+    pub(crate) software: OnceLock<(String, String)>,
+}
+
+/// A reply to come.
+pub(crate) type PendingAnswer = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
 /// What a handler is given besides the request.
 #[derive(Clone)]

@@ -19,11 +19,11 @@ mod telemetry;
 #[cfg(test)]
 mod testing;
 
-pub use metadata::formation::Voter;
 pub use net::bind::BindError;
 pub use node::inspector::{Onlooker, Replica};
 pub use node::{Node, StartError};
 pub use replica::partition::Standing;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};
+pub use settings::Voter;
 pub use telemetry::health::{Health, Stage};
 pub use telemetry::log_levels::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER};

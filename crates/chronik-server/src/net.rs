@@ -1,4 +1,4 @@
-//! Sockets of clients: listening, frames in, replies out in order, the byte budget.
+//! Client sockets: binding, reading request frames, writing responses.
 //!
 //! Absent: what a request means (`api`), and where data lives.
 
@@ -7,6 +7,5 @@ pub(crate) mod frame_reader;
 mod reply;
 pub(crate) mod reply_writer;
 
-pub(crate) use crate::listener::kafka::ConnectionInfo;
 pub(crate) use frame_reader::Frame;
 pub(crate) use reply::Reply;

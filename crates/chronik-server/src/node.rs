@@ -26,34 +26,36 @@ use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use tokio::sync::watch;
 
 pub use self::start_error::StartError;
-use crate::api::FetchSessions;
 use crate::broker::Shared;
+use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::coordinator::GroupCoordinator;
 use crate::listener::http::{self, Pages};
+use crate::listener::{self, peer::Services};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::controller_runtime;
-use crate::metadata::formation::{self, Formation, Voter};
+use crate::metadata::formation::{self, Formation};
 use crate::metadata::membership;
 use crate::metadata::quorum::QuorumClient;
 use crate::metadata::read_barrier::CatchUp;
-use crate::net::bind::{accept, bind};
+use crate::net::bind::bind;
 use crate::node::inspector::Onlooker;
-use crate::peer::{self, Peers, Secret, Services};
+use crate::peer::{Peers, Secret};
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
-use crate::replica::replication::{Replication, isr_proposals};
 use crate::resources::cold_read_throttle::OldReads;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::settings::features;
-use crate::settings::{Endpoint, NodeConfig};
+use crate::settings::{Endpoint, NodeConfig, Voter};
 use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
 use crate::tasks::retention;
+use crate::tasks::{alter_partition, liveness_probe};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LastRefused;
@@ -92,7 +94,11 @@ impl Node {
             node: Arc::new(OnceLock::new()),
         };
         let http = match &config.http {
-            Some(endpoint) => Some(http::serve(endpoint, pages.clone(), &mut tasks).await?),
+            Some(endpoint) => Some(
+                http::serve(endpoint, pages.clone(), &mut tasks)
+                    .await
+                    .map_err(StartError::Bind)?,
+            ),
             None => None,
         };
         let voters = voters(&config);
@@ -248,12 +254,19 @@ impl Node {
                 replicas: Arc::clone(&replicas),
                 peers: Arc::clone(&shared.peers),
             };
-            tasks.spawn(peer::accept(services, listener));
+            tasks.spawn(listener::peer::accept(services, listener));
         }
         tasks.spawn(formation.run());
-        tasks.spawn(peer::probe_suspects(Arc::clone(&shared), sessions));
-        tasks.spawn(isr_proposals::run(Arc::clone(&shared)));
-        tasks.spawn(membership::run(Arc::clone(&shared), raft.clone()));
+        tasks.spawn(liveness_probe::probe_suspects(
+            Arc::clone(&shared),
+            sessions,
+        ));
+        tasks.spawn(alter_partition::run(Arc::clone(&shared)));
+        tasks.spawn(membership::run(
+            shared.env.clock.clone(),
+            shared.image.clone(),
+            raft.clone(),
+        ));
         tasks.spawn(partition_maintenance::run(
             Arc::clone(&shared),
             raft.clone(),
@@ -263,7 +276,7 @@ impl Node {
         run_beside(&shared, &mut tasks);
         for (endpoint, listener) in shared.config.listeners.iter().zip(listeners) {
             let name = endpoint.name.clone().into();
-            tasks.spawn(accept(Arc::clone(&shared), listener, name));
+            tasks.spawn(listener::kafka::accept(Arc::clone(&shared), listener, name));
         }
         Ok(Self {
             shared,

@@ -15,9 +15,7 @@ pub(crate) mod link;
 mod peers;
 mod reachability;
 
-pub(crate) use crate::listener::peer::{Services, accept};
-pub(crate) use crate::tasks::liveness_probe::probe_suspects;
-pub(crate) use handshake::{ANYBODY, Identity, Secret};
+pub(crate) use handshake::{Identity, Secret};
 pub(crate) use peers::{LISTENER, Peers};
 
 use chronik_raft::{RpcClass, RpcKind};

@@ -9,7 +9,7 @@
 //! (KIP-951). From v11 on replicas that follow serve too, and where it is set so a leader sends
 //! consumers to the one in their rack (KIP-392).
 
-pub(crate) mod read;
+mod read;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,8 +22,9 @@ use chronik_protocol::generated::fetch_response::{
 use chronik_types::ErrorCode;
 
 use super::{Context, Handled, Handler};
+use crate::broker::fetch_session::PartitionAnswer;
 use crate::replica::partition::{FetchWaiter, Partition};
-use read::{Outcome, PartitionAnswer, Plan, ReadLimits};
+use read::{Outcome, Plan, ReadLimits};
 
 pub(super) struct Fetch;
 

@@ -24,11 +24,12 @@ use chronik_protocol::{ApiKey, Limits, RequestFrame, Response as _};
 use chronik_replication::Acks;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
+use super::PendingAnswer;
 use super::{Answer, Api, Context, Pending, Refused, decode, encode, message};
-use crate::listener::kafka::PendingAnswer;
+use crate::broker::Shared;
 use crate::replica::error_code::{Failure, may_be_outdated};
-use crate::replica::partition::{Committed, CurrentLeader, LeadershipLost};
-use crate::replica::validator::{Allowance, AppendRequest, Rejected, append};
+use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost};
+use crate::replica::validator::{Allowance, AppendRequest, Judge, Rejected};
 
 pub(super) const API: Api = Api::new(ApiKey::Produce, 3..=13, never);
 
@@ -406,4 +407,39 @@ fn endpoints(context: &Context, hints: &BTreeSet<NodeId>) -> Vec<NodeEndpoint> {
             })
         })
         .collect()
+}
+
+/// Validates a batch and appends it; the result may still wait for its acks. Decompression is
+/// charged to the request's `allowance`.
+fn append(
+    node: &Shared,
+    allowance: &Allowance,
+    request: AppendRequest,
+) -> Result<Append, Rejected> {
+    let partition = node.partition(request.topic, request.partition)?;
+    let rules = partition.rules();
+    let now = node.env.clock.wall();
+    let validator = Judge {
+        rules: &rules,
+        room: &node.open_room,
+        allowance,
+        partition: partition.name(),
+        now: now.as_millis(),
+    };
+    let batch = validator.check(&request)?;
+    if node.disk_space.is_reserve_used(now.as_millis()) {
+        return Err(Rejected::DiskReserve);
+    }
+    node.old_reads.note_write(node.env.clock.now());
+    let append = partition
+        .append(request.acks, |log, leadership| {
+            log.append(chronik_log::AppendAsLeader {
+                now,
+                leader_epoch: leadership.epoch,
+                batch,
+            })
+        })
+        .map_err(Rejected::Produce)?;
+    node.metrics.produced(append.appended.bytes);
+    Ok(append)
 }

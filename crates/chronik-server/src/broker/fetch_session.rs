@@ -14,19 +14,36 @@ use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_io::Rng;
+use chronik_log::Loan;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchRequest};
 use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_types::{ErrorCode, Instant, Uuid};
 
-use crate::api::fetch::read::PartitionAnswer;
 use crate::resources::memory_budget::{Budget, Reservation};
 
 /// A session idle for this long may make room for another.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
 /// Charged for each partition of a session.
 const PARTITION_BYTES: usize = 256;
+
+/// One partition's part of a Fetch response.
+pub(crate) struct PartitionAnswer {
+    pub(crate) key: FetchKey,
+    pub(crate) data: PartitionData,
+    /// Its records, if they stay in their file until they are sent; `data` has none then.
+    pub(crate) loan: Option<Loan>,
+}
+
+impl PartitionAnswer {
+    /// Bytes of records.
+    pub(crate) fn bytes(&self) -> usize {
+        let read = self.data.records.as_ref().map_or(0, Bytes::len);
+        self.loan.as_ref().map_or(read, Loan::len)
+    }
+}
 
 /// A partition as the client names it: by name before v13, by id from then on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -3,6 +3,8 @@
 //! Open before anything else, so that a long recovery does not look like a dead process.
 //! Absent: anything that changes state.
 
+mod metrics;
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,8 +19,7 @@ use chronik_log::Progress;
 use tokio::task::JoinSet;
 
 use crate::broker::Shared;
-use crate::net::bind::bind_http;
-use crate::node::StartError;
+use crate::net::bind::{BindError, bind_http};
 use crate::settings::Endpoint;
 use crate::telemetry::health::{Health, Stage};
 
@@ -72,7 +73,7 @@ fn recovery_text(progress: &Progress) -> String {
 
 async fn metrics(State(pages): State<Pages>) -> (StatusCode, String) {
     match pages.node.get() {
-        Some(node) => (StatusCode::OK, node.render_metrics().await),
+        Some(node) => (StatusCode::OK, metrics::render(node).await),
         None => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("# {}\n", pages.health.stage()),
@@ -111,8 +112,8 @@ pub(crate) async fn serve(
     endpoint: &Endpoint,
     pages: Pages,
     tasks: &mut JoinSet<()>,
-) -> Result<SocketAddr, StartError> {
-    let (listener, address) = bind_http(endpoint).await.map_err(StartError::Bind)?;
+) -> Result<SocketAddr, BindError> {
+    let (listener, address) = bind_http(endpoint).await?;
     tasks.spawn(async move {
         if let Err(error) = axum::serve(listener, router(pages)).await {
             tracing::error!(event = "http_ended", %error, "health pages are gone");

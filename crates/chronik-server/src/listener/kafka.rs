@@ -13,33 +13,20 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
 
-use chronik_io::net::TcpStream;
+use chronik_io::net::{TcpListener, TcpStream};
+use chronik_io::task;
 
-use crate::api::{self, Answer, Refused};
+use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Shared;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{ReplyWriter, WriteEnd};
-use crate::resources::memory_budget::Reservation;
-
-/// What handlers may know about the connection a request came on.
-#[derive(Debug)]
-pub(crate) struct ConnectionInfo {
-    /// The name of the listener it came in on.
-    pub(crate) listener: Arc<str>,
-    /// The client's address.
-    pub(crate) peer: SocketAddr,
-    /// Name and version of the client's software, once ApiVersions told them.
-    pub(crate) software: OnceLock<(String, String)>,
-}
-
-/// A reply to come.
-pub(crate) type PendingAnswer = Pin<Box<dyn Future<Output = Answer> + Send>>;
+use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
 
 /// Why a connection was closed by us or them.
 enum End {
@@ -74,13 +61,46 @@ impl End {
     }
 }
 
+/// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
+/// the budget is used up, new clients wait in the kernel's backlog.
+pub(crate) async fn accept(node: Arc<Shared>, listener: TcpListener, name: Arc<str>) {
+    loop {
+        let charge = node
+            .connection_budget
+            .reserve(CONNECTION_BYTES)
+            .await
+            .expect("the budget holds at least one connection");
+        let (socket, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Out of descriptors or a client that gave up: neither ends the listener.
+                tracing::warn!(event = "accept_failed", listener = %name, %error, "cannot accept");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        // A socket for both families has IPv4 addresses inside those of IPv6.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        node.metrics.connection_opened();
+        let info = ConnectionInfo {
+            listener: Arc::clone(&name),
+            peer,
+            software: OnceLock::new(),
+        };
+        let panicked = Arc::clone(&node);
+        task::spawn_isolated(
+            // Boxed, or each future that wraps it has room for a copy of its kilobytes.
+            Box::pin(serve(Arc::clone(&node), socket, info, charge)),
+            move || {
+                panicked.metrics.connection_panicked();
+                tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
+            },
+        );
+    }
+}
+
 /// Serves a connection until it ends. `_charge` is the connection's own share of the budget.
-pub(crate) async fn serve(
-    node: Arc<Shared>,
-    socket: TcpStream,
-    info: ConnectionInfo,
-    _charge: Reservation,
-) {
+async fn serve(node: Arc<Shared>, socket: TcpStream, info: ConnectionInfo, _charge: Reservation) {
     // Replies are written whole; waiting for more to send would only delay them.
     let _ = socket.set_nodelay(true);
     let (read, write) = socket.into_split();

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use chronik_io::{Env, ExitCode};
+use chronik_io::{Env, Exit, ExitCode};
 use chronik_types::Instant;
 
 /// See the module's documentation.
@@ -48,6 +48,12 @@ impl Duplicate {
         }
         now.since(*self.since.get_or_insert(now)) >= self.max
     }
+}
+
+/// Stops this process: the controller no longer knows its broker epoch.
+pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
+    let reason = "another process has registered with this node.id, or the broker was unregistered";
+    exit.fatal(ExitCode::Replaced, reason).await
 }
 
 #[cfg(test)]

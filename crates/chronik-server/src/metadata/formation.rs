@@ -23,7 +23,6 @@ mod messages;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -36,13 +35,13 @@ use chronik_types::{ClusterId, DirectoryId, Incarnation, Instant, NodeId, Uuid};
 use tokio::sync::watch;
 
 use crate::metadata::broker_sessions::PAUSE;
-use crate::metadata::duplicate_node_id::Duplicate;
+use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::metadata::membership::{Join, Joined};
 use crate::metadata::quorum::{UNHEARD_MAX, address_of};
-use crate::peer::{ANYBODY, Class, Key, Peers};
+use crate::peer::{Class, Key, Peers};
 use crate::resources::data_dir::{DataDir, Membership};
 use crate::settings::NodeConfig;
-use crate::tasks::lifecycle::end_as_replaced;
+use crate::settings::{ANYBODY, Voter};
 use messages::{Form, Introduction};
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -53,26 +52,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const JOIN_MAX: Duration = Duration::from_secs(10);
 /// How long a majority that may form a cluster waits for the others, which may be starting too.
 const ABSENT_MAX: Duration = Duration::from_secs(3);
-
-/// A listed voter.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Voter {
-    /// Its id.
-    pub node_id: NodeId,
-    /// `HOST:PORT` where it listens for other nodes.
-    pub address: String,
-}
-
-impl fmt::Display for Voter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.node_id, self.address.as_str()) {
-            (ANYBODY, address) => f.write_str(address),
-            // A lone node has none.
-            (node, "") => write!(f, "{node}"),
-            (node, address) => write!(f, "{node}@{address}"),
-        }
-    }
-}
 
 /// Why this node is in no cluster yet.
 enum Waiting {

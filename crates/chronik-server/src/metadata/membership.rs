@@ -16,12 +16,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_io::Clock;
 use chronik_raft::{
     Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
 };
 use chronik_types::{DirectoryId, Incarnation, Instant, NodeId};
+use tokio::sync::watch;
 
-use crate::broker::Shared;
 use crate::metadata::controller_client::REPLACED;
 use crate::metadata::quorum::UNHEARD_MAX;
 use crate::peer::{Class, Key, Peers};
@@ -222,9 +223,12 @@ fn is_other(member: &Member, directory: &dyn Fn(NodeId) -> Option<DirectoryId>) 
 }
 
 /// Keeps the members what they should be while this node leads, for ever.
-pub(crate) async fn run(node: Arc<Shared>, raft: RaftNode) {
-    let (mut leadership, mut images) = (raft.leadership(), node.image.clone());
-    let clock = &node.env.clock;
+pub(crate) async fn run(
+    clock: Clock,
+    mut images: watch::Receiver<Arc<MetadataImage>>,
+    raft: RaftNode,
+) {
+    let mut leadership = raft.leadership();
     // Learners that have not registered, and since when they are known.
     let mut others: BTreeMap<Member, Instant> = BTreeMap::new();
     loop {

@@ -1,18 +1,13 @@
-//! Listening sockets: bind with a clear message, accept within the budget.
+//! Listening sockets: binding, with an error that names the cause.
 
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_io::net::TcpListener;
-use chronik_io::task;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::broker::Shared;
-use crate::listener::kafka::{self, ConnectionInfo};
-use crate::resources::memory_budget::CONNECTION_BYTES;
 use crate::settings::Endpoint;
 
 /// An address that could not be listened on.
@@ -95,42 +90,4 @@ async fn speaks_kafka(endpoint: &Endpoint) -> bool {
         tokio::time::timeout(Duration::from_millis(500), ask).await,
         Ok(Some(()))
     )
-}
-
-/// Accepts connections for ever. A connection costs its share of the budget; without room for it
-/// the client waits in the kernel's queue.
-pub(crate) async fn accept(node: Arc<Shared>, listener: TcpListener, name: Arc<str>) {
-    loop {
-        let charge = node
-            .connection_budget
-            .reserve(CONNECTION_BYTES)
-            .await
-            .expect("the budget holds at least one connection");
-        let (socket, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of descriptors or a client that gave up: neither ends the listener.
-                tracing::warn!(event = "accept_failed", listener = %name, %error, "cannot accept");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        // A socket for both families has IPv4 addresses inside those of IPv6.
-        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        node.metrics.connection_opened();
-        let info = ConnectionInfo {
-            listener: Arc::clone(&name),
-            peer,
-            software: OnceLock::new(),
-        };
-        let panicked = Arc::clone(&node);
-        task::spawn_isolated(
-            // Boxed, or each future that wraps it has room for a copy of its kilobytes.
-            Box::pin(kafka::serve(Arc::clone(&node), socket, info, charge)),
-            move || {
-                panicked.metrics.connection_panicked();
-                tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
-            },
-        );
-    }
 }

@@ -7,10 +7,11 @@ use chronik_io::MOVE_ASIDE;
 use chronik_raft::RaftStartError;
 use chronik_types::NodeId;
 
-use crate::metadata::formation::{self, Voter};
+use crate::metadata::formation;
 use crate::net::bind::BindError;
 use crate::resources::data_dir::DataDirError;
 use crate::settings::Endpoint;
+use crate::settings::Voter;
 
 /// Why a node did not start.
 #[derive(Debug)]

@@ -12,6 +12,7 @@
 //! path, and a node that has one is refused as it should be.
 //! Absent: encryption.
 
+use crate::settings::ANYBODY;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -32,8 +33,6 @@ use super::frame::{self, HELLO_BYTES_MAX};
 const VERSION: u8 = 1;
 const REFUSED: u8 = 0xff;
 const PROOF_BYTES: usize = 32;
-/// Whom a node means that knows an address and no node there.
-pub(crate) const ANYBODY: NodeId = NodeId::new(-1);
 /// For the whole exchange.
 const HELLO_MAX: Duration = Duration::from_secs(5);
 

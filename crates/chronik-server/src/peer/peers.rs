@@ -253,7 +253,8 @@ mod tests {
     use chronik_types::Uuid;
 
     use super::*;
-    use crate::peer::{ANYBODY, frame, hello};
+    use crate::peer::{frame, handshake};
+    use crate::settings::ANYBODY;
 
     fn identity(node: i32) -> Identity {
         Identity {

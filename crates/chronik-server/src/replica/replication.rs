@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! leader's node                                  follower's node
-//! Partition (leading) ─► follower_session::serve ─records─► fetcher ─► Partition (following) ─► log
+//! Partition (leading) ─► follower_session ─records─► fetcher ─► Partition (following) ─► log
 //!    ▲                        ▲                      │                                 │
 //!    │ high watermark         └── what it holds ─────┴──────────── durable ◄───────────┘
 //!    └─► proposals ─► the controller's AlterPartition

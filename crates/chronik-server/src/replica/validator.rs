@@ -1,9 +1,8 @@
-//! From a produce's bytes to a place in the log: checks the batch, then appends it.
+//! Validates a produced batch before it is appended.
 //!
-//! How deep a batch is checked: header, CRC, counts and timestamps always; uncompressed
-//! records are walked in the same pass; compressed ones are opened only where a topic's rules
-//! depend on what is inside, or where its codec is another one. Keeps I14: nothing here allocates
-//! by what a batch claims.
+//! Header, CRC, counts and timestamps are always checked, and uncompressed records are checked in
+//! the same pass. A compressed batch is decompressed only if the topic's configuration depends on
+//! its records or names another codec. Keeps I14: nothing is allocated by a size that a batch claims.
 
 mod allowance;
 mod decompression_budget;
@@ -20,10 +19,7 @@ use chronik_types::{PartitionId, TopicId};
 pub(crate) use allowance::Allowance;
 pub(crate) use decompression_budget::OpenRoom;
 
-use crate::broker::Shared;
-use crate::replica::partition::{
-    Append, CurrentLeader, PartitionError, PartitionName, ProduceError,
-};
+use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
 use crate::settings::topic::ProduceRules;
 
 /// A batch on its way into the log.
@@ -115,54 +111,19 @@ impl From<PartitionError> for Rejected {
     }
 }
 
-/// Checks and appends; what is returned may still wait for its acks. What it costs is taken from
-/// its request's allowance.
-pub(crate) fn append(
-    node: &Shared,
-    allowance: &Allowance,
-    request: AppendRequest,
-) -> Result<Append, Rejected> {
-    let partition = node.partition(request.topic, request.partition)?;
-    let rules = partition.rules();
-    let now = node.env.clock.wall();
-    let judge = Judge {
-        rules: &rules,
-        room: &node.open_room,
-        allowance,
-        partition: partition.name(),
-        now: now.as_millis(),
-    };
-    let batch = judge.check(&request)?;
-    if node.disk_space.is_reserve_used(now.as_millis()) {
-        return Err(Rejected::DiskReserve);
-    }
-    node.old_reads.note_write(node.env.clock.now());
-    let append = partition
-        .append(request.acks, |log, leadership| {
-            log.append(chronik_log::AppendAsLeader {
-                now,
-                leader_epoch: leadership.epoch,
-                batch,
-            })
-        })
-        .map_err(Rejected::Produce)?;
-    node.metrics.produced(append.appended.bytes);
-    Ok(append)
-}
-
-/// What a batch is judged by.
-struct Judge<'a> {
-    rules: &'a ProduceRules,
-    room: &'a OpenRoom,
-    allowance: &'a Allowance,
-    partition: PartitionName<'a>,
+/// Validates the batches of one partition, as Kafka's `LogValidator` does.
+pub(crate) struct Judge<'a> {
+    pub(crate) rules: &'a ProduceRules,
+    pub(crate) room: &'a OpenRoom,
+    pub(crate) allowance: &'a Allowance,
+    pub(crate) partition: PartitionName<'a>,
     /// Milliseconds since 1970.
-    now: i64,
+    pub(crate) now: i64,
 }
 
 impl Judge<'_> {
-    /// Judges a batch by its topic's rules; what is to be stored.
-    fn check(&self, request: &AppendRequest) -> Result<Bytes, Rejected> {
+    /// Validates a batch against its topic's configuration and returns the bytes to store.
+    pub(crate) fn check(&self, request: &AppendRequest) -> Result<Bytes, Rejected> {
         let rules = self.rules;
         check_size(request.records.len(), rules)?;
         let info = validate(&request.records, &BatchLimits::default()).map_err(Rejected::Batch)?;

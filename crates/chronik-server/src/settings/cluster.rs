@@ -7,13 +7,13 @@
 //! Absent: reading the secret's file, which the binary does; and who is a member once there is a
 //! cluster, which its metadata log knows.
 
+use std::fmt;
 use std::path::PathBuf;
 
 use chronik_types::NodeId;
 
 use super::node_config::Reader;
 use super::{Endpoint, InvalidSetting};
-use crate::metadata::formation::Voter;
 
 const VOTERS: &str = "chronik.voters";
 const JOIN: &str = "chronik.join";
@@ -23,6 +23,29 @@ const ADVERTISED: &str = "chronik.internal.advertised.listener";
 const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
 /// Whoever connects is answered with a proof that he can try guesses on.
 const SECRET_BYTES_MIN: usize = 16;
+
+/// Stands for the id of a node that is known only by its address.
+pub(crate) const ANYBODY: NodeId = NodeId::new(-1);
+
+/// A listed voter.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Voter {
+    /// Its id.
+    pub node_id: NodeId,
+    /// `HOST:PORT` where it listens for other nodes.
+    pub address: String,
+}
+
+impl fmt::Display for Voter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.node_id, self.address.as_str()) {
+            (ANYBODY, address) => f.write_str(address),
+            // A single node has no address.
+            (node, "") => write!(f, "{node}"),
+            (node, address) => write!(f, "{node}@{address}"),
+        }
+    }
+}
 
 /// A listed voter whose address was read.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{Durability, NodeId};
 
-use crate::metadata::formation::Voter;
+use super::Voter;
 
 use super::cluster::check_secret;
 use super::names::unknown_to_nodes;

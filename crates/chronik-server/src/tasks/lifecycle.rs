@@ -21,7 +21,6 @@ use chronik_controller::{
     ControllerRequest, ControllerResponse, CreateCluster, DirectoryState, IncrementalAlterConfigs,
     Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus, WantedStatus,
 };
-use chronik_io::{Exit, ExitCode};
 use chronik_raft::RaftNode;
 use chronik_types::{ClusterId, ErrorCode, Incarnation, LogIndex, NodeId};
 
@@ -29,7 +28,7 @@ use crate::broker::Shared;
 use crate::metadata::broker_sessions::PAUSE;
 use crate::metadata::controller_client::Heard;
 use crate::metadata::controller_error::ControllerError;
-use crate::metadata::duplicate_node_id::Duplicate;
+use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::peer;
 use crate::settings::features::{SUPPORTED, supported};
 use crate::telemetry::health::Stage;
@@ -213,12 +212,6 @@ async fn stay(node: &Shared, incarnation: Incarnation) {
             Some(Err(_)) => std::future::pending().await,
         }
     }
-}
-
-/// Ends this process: the cluster has said that its life as a broker is over.
-pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
-    let reason = "another process has registered as this node, or the node was removed";
-    exit.fatal(ExitCode::Replaced, reason).await
 }
 
 fn has_others(image: &MetadataImage, me: NodeId) -> bool {

@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId
 
 use super::{Context, size};
 use crate::broker::Shared;
-use crate::broker::fetch_session::{FetchKey, Wanted};
+use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
 use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError, Positions};
 use crate::resources::memory_budget::Reservation;
@@ -64,22 +64,6 @@ impl From<PartitionError> for Refusal {
             code: of_partition(&error),
             leader: error.current_leader(),
         }
-    }
-}
-
-/// What the client is told of one partition.
-pub(crate) struct PartitionAnswer {
-    pub(crate) key: FetchKey,
-    pub(crate) data: PartitionData,
-    /// Its records, if they stay in their file until they are sent; `data` has none then.
-    pub(crate) loan: Option<Loan>,
-}
-
-impl PartitionAnswer {
-    /// Bytes of records.
-    pub(crate) fn bytes(&self) -> usize {
-        let read = self.data.records.as_ref().map_or(0, Bytes::len);
-        self.loan.as_ref().map_or(read, Loan::len)
     }
 }
 

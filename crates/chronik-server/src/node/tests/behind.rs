@@ -10,8 +10,8 @@ use chronik_protocol::{
 use chronik_types::{DirectoryId, Incarnation, LogIndex, NodeId, PartitionId};
 
 use super::*;
-use crate::api::{self, Answer};
-use crate::net::{ConnectionInfo, Frame};
+use crate::api::{self, Answer, ConnectionInfo};
+use crate::net::Frame;
 
 /// A broker of which there is no more than its registration.
 const OTHER: NodeId = NodeId::new(2);

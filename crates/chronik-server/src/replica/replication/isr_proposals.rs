@@ -1,28 +1,16 @@
-//! Leaders' proposals of in-sync replicas, on their way to the controller.
+//! The queue of ISR changes that leaders propose; `tasks::alter_partition` sends them.
 //!
-//! A partition has one proposal at a time, so the queue is bounded. All that wait go in one request,
-//! one request at a time. An outcome that is not known is told as one: the leader repeats itself.
+//! A partition has one proposal at a time, so the queue is bounded.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use chronik_controller::{
-    AlterPartition, AlterPartitionItem, ControllerRequest, ControllerResponse,
-    PartitionRegistration,
-};
 use chronik_replication::IsrProposal;
-use chronik_types::{ErrorCode, Incarnation, TopicId};
 use tokio::sync::Notify;
 
 use super::Key;
-use crate::broker::Shared;
-use crate::metadata::controller_error::ControllerError;
 
-/// How long the controller may take.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-
-type Waiting = BTreeMap<Key, IsrProposal>;
+pub(crate) type Waiting = BTreeMap<Key, IsrProposal>;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
@@ -41,7 +29,8 @@ impl Proposals {
         self.wake.notify_one();
     }
 
-    async fn take(&self) -> Waiting {
+    /// Waits for a proposal, then takes all that are queued.
+    pub(crate) async fn take(&self) -> Waiting {
         loop {
             let taken = std::mem::take(&mut *self.lock());
             if !taken.is_empty() {
@@ -49,78 +38,5 @@ impl Proposals {
             }
             self.wake.notified().await;
         }
-    }
-}
-
-/// Carries proposals to the controller, and its answers back, for ever.
-pub(crate) async fn run(node: Arc<Shared>) {
-    for attempt in 0.. {
-        let proposals = node.replicas.replication().proposals.take().await;
-        let answers = match node.incarnation() {
-            Some(incarnation) => propose(&node, incarnation, attempt, &proposals).await,
-            None => Err(ErrorCode::StaleBrokerEpoch),
-        };
-        for (key, proposal) in &proposals {
-            let Ok(partition) = node.replicas.get(key.0, key.1) else {
-                continue;
-            };
-            let answer = match &answers {
-                Ok(answers) => answers.get(key).cloned(),
-                Err(code) => Some(Err(*code)),
-            };
-            let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
-            if let Err(code) = &answer {
-                tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "a proposal of in-sync replicas came to nothing");
-            }
-            partition.on_proposal_answered(proposal, answer.as_ref().map_err(|code| *code));
-        }
-    }
-}
-
-type Answers = BTreeMap<Key, Result<PartitionRegistration, ErrorCode>>;
-
-async fn propose(
-    node: &Shared,
-    incarnation: Incarnation,
-    attempt: u64,
-    proposals: &Waiting,
-) -> Result<Answers, ErrorCode> {
-    let mut topics: BTreeMap<TopicId, Vec<AlterPartitionItem>> = BTreeMap::new();
-    for ((topic, partition), proposal) in proposals {
-        topics.entry(*topic).or_default().push(AlterPartitionItem {
-            partition: *partition,
-            leader_epoch: proposal.leader_epoch,
-            partition_epoch: proposal.partition_epoch,
-            isr: proposal.isr.clone(),
-        });
-    }
-    let request = ControllerRequest::AlterPartition(AlterPartition {
-        node: node.config.node_id,
-        incarnation,
-        attempt,
-        topics,
-    });
-    let submitted = async {
-        let (index, response) = node.controller.submit(request).await?;
-        // More replicas may be needed from then on, which the leader has to know before it counts by the
-        // new ones.
-        node.published(index).await;
-        Ok::<_, ControllerError>(response)
-    };
-    let answered = tokio::time::timeout(ANSWER_MAX, submitted).await;
-    let response = answered
-        .map_err(|_| ErrorCode::RequestTimedOut)?
-        .map_err(|error| error.code())?;
-    match response {
-        ControllerResponse::AlterPartition(Ok(topics)) => {
-            let partitions = topics.into_iter().flat_map(|(topic, answers)| {
-                answers.into_iter().map(move |(partition, answer)| {
-                    ((topic, partition), answer.map_err(|error| error.code))
-                })
-            });
-            Ok(partitions.collect())
-        }
-        ControllerResponse::AlterPartition(Err(error)) => Err(error.code),
-        _ => unreachable!("the controller answers what was asked"),
     }
 }

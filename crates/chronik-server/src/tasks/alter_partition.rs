@@ -1,0 +1,95 @@
+//! Sends the leaders' ISR changes to the controller (AlterPartition) and returns the results.
+//!
+//! All queued proposals go in one request, one request at a time. An unknown outcome is reported as
+//! REQUEST_TIMED_OUT, and the leader then repeats its proposal.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    AlterPartition, AlterPartitionItem, ControllerRequest, ControllerResponse,
+    PartitionRegistration,
+};
+use chronik_types::{ErrorCode, Incarnation, TopicId};
+
+use crate::broker::Shared;
+use crate::metadata::controller_error::ControllerError;
+use crate::replica::replication::Key;
+use crate::replica::replication::isr_proposals::Waiting;
+
+/// How long the controller may take.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Runs until it is aborted.
+pub(crate) async fn run(node: Arc<Shared>) {
+    for attempt in 0.. {
+        let proposals = node.replicas.replication().proposals.take().await;
+        let answers = match node.incarnation() {
+            Some(incarnation) => propose(&node, incarnation, attempt, &proposals).await,
+            None => Err(ErrorCode::StaleBrokerEpoch),
+        };
+        for (key, proposal) in &proposals {
+            let Ok(partition) = node.replicas.get(key.0, key.1) else {
+                continue;
+            };
+            let answer = match &answers {
+                Ok(answers) => answers.get(key).cloned(),
+                Err(code) => Some(Err(*code)),
+            };
+            let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
+            if let Err(code) = &answer {
+                tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "a proposal of in-sync replicas came to nothing");
+            }
+            partition.on_proposal_answered(proposal, answer.as_ref().map_err(|code| *code));
+        }
+    }
+}
+
+type Answers = BTreeMap<Key, Result<PartitionRegistration, ErrorCode>>;
+
+async fn propose(
+    node: &Shared,
+    incarnation: Incarnation,
+    attempt: u64,
+    proposals: &Waiting,
+) -> Result<Answers, ErrorCode> {
+    let mut topics: BTreeMap<TopicId, Vec<AlterPartitionItem>> = BTreeMap::new();
+    for ((topic, partition), proposal) in proposals {
+        topics.entry(*topic).or_default().push(AlterPartitionItem {
+            partition: *partition,
+            leader_epoch: proposal.leader_epoch,
+            partition_epoch: proposal.partition_epoch,
+            isr: proposal.isr.clone(),
+        });
+    }
+    let request = ControllerRequest::AlterPartition(AlterPartition {
+        node: node.config.node_id,
+        incarnation,
+        attempt,
+        topics,
+    });
+    let submitted = async {
+        let (index, response) = node.controller.submit(request).await?;
+        // More replicas may be needed from then on, which the leader has to know before it counts by the
+        // new ones.
+        node.published(index).await;
+        Ok::<_, ControllerError>(response)
+    };
+    let answered = tokio::time::timeout(ANSWER_MAX, submitted).await;
+    let response = answered
+        .map_err(|_| ErrorCode::RequestTimedOut)?
+        .map_err(|error| error.code())?;
+    match response {
+        ControllerResponse::AlterPartition(Ok(topics)) => {
+            let partitions = topics.into_iter().flat_map(|(topic, answers)| {
+                answers.into_iter().map(move |(partition, answer)| {
+                    ((topic, partition), answer.map_err(|error| error.code))
+                })
+            });
+            Ok(partitions.collect())
+        }
+        ControllerResponse::AlterPartition(Err(error)) => Err(error.code),
+        _ => unreachable!("the controller answers what was asked"),
+    }
+}
