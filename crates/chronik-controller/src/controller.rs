@@ -19,7 +19,7 @@ mod topics;
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    ClusterId, ErrorCode, Incarnation, LogIndex, NodeId, ProducerId, TopicName, Uuid,
+    BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName, Uuid,
 };
 
 use crate::election::{Election, Loss, Unclean};
@@ -153,11 +153,11 @@ impl Controller {
             ControllerRequest::IncrementalAlterConfigs(request) => {
                 ControllerResponse::IncrementalAlterConfigs(configs::alter(image, request, out))
             }
-            ControllerRequest::AllocateProducerIds { node, incarnation } => {
+            ControllerRequest::AllocateProducerIds { node, broker_epoch } => {
                 ControllerResponse::AllocateProducerIds(allocate_producer_ids(
                     image,
                     *node,
-                    *incarnation,
+                    *broker_epoch,
                     out,
                 ))
             }
@@ -193,21 +193,21 @@ pub(crate) fn assumed_index(image: &MetadataImage) -> LogIndex {
 }
 
 /// Refuses a request of another life of a broker.
-fn check_incarnation(
+fn check_broker_epoch(
     image: &MetadataImage,
     node: NodeId,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
 ) -> ItemResult<()> {
     match image.broker(node) {
         None => Err(ApiError::new(
             ErrorCode::StaleBrokerEpoch,
             format!("No broker registration found for broker id {node}"),
         )),
-        Some(broker) if broker.incarnation != incarnation => Err(ApiError::new(
+        Some(broker) if broker.broker_epoch != broker_epoch => Err(ApiError::new(
             ErrorCode::StaleBrokerEpoch,
             format!(
-                "Expected broker epoch {incarnation}, but got broker epoch {}",
-                broker.incarnation
+                "Expected broker epoch {broker_epoch}, but got broker epoch {}",
+                broker.broker_epoch
             ),
         )),
         Some(_) => Ok(()),
@@ -272,10 +272,10 @@ fn check_cluster(ours: ClusterId, theirs: ClusterId) -> ItemResult<()> {
 fn allocate_producer_ids(
     image: &MetadataImage,
     node: NodeId,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<ProducerIdBlock> {
-    check_incarnation(image, node, incarnation)?;
+    check_broker_epoch(image, node, broker_epoch)?;
     let start = image.next_producer_id();
     let next = start
         .get()

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::{
-    ClusterId, DirectoryId, Durability, Incarnation, LogIndex, NodeId, PartitionId, ProducerId,
+    BrokerEpoch, ClusterId, DirectoryId, Durability, LogIndex, NodeId, PartitionId, ProducerId,
     TopicId, TopicName, Uuid,
 };
 use imbl::{OrdMap, Vector};
@@ -42,7 +42,7 @@ pub struct BrokerRegistration {
     /// The broker.
     pub node: NodeId,
     /// This life of it (Kafka: broker epoch).
-    pub incarnation: Incarnation,
+    pub broker_epoch: BrokerEpoch,
     /// Drawn by its process at start.
     pub incarnation_id: Uuid,
     /// Its data directory.

@@ -14,7 +14,7 @@ pub(crate) mod tests;
 use std::fmt;
 
 use chronik_types::{
-    ClusterId, DirectoryId, Durability, Incarnation, LeaderEpoch, NodeId, PartitionEpoch,
+    BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId, PartitionEpoch,
     PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 
@@ -116,7 +116,7 @@ pub struct BrokerRegistered {
     /// Drawn at each start of its process, so that a repeated request is recognised.
     pub incarnation_id: Uuid,
     /// `Some` when an earlier registration of the same process is amended and keeps its incarnation.
-    pub amends: Option<Incarnation>,
+    pub amends: Option<BrokerEpoch>,
     /// Where it can be reached.
     pub listeners: Vec<Listener>,
     /// `broker.rack`.
@@ -446,7 +446,7 @@ impl BrokerRegistered {
         w.node(self.node);
         w.uuid(self.directory_id.get());
         w.uuid(self.incarnation_id);
-        w.option(self.amends, |w, incarnation| w.u64(incarnation.get()));
+        w.option(self.amends, |w, broker_epoch| w.u64(broker_epoch.get()));
         w.list(self.listeners.iter(), |w, listener| listener.write(w));
         w.option(self.rack.as_deref(), Writer::str);
         w.list(self.features.iter(), |w, feature| feature.write(w));
@@ -458,7 +458,7 @@ impl BrokerRegistered {
             node: r.node()?,
             directory_id: DirectoryId::new(r.uuid()?),
             incarnation_id: r.uuid()?,
-            amends: r.option(|r| Ok(Incarnation::new(r.u64()?)))?,
+            amends: r.option(|r| Ok(BrokerEpoch::new(r.u64()?)))?,
             listeners: r.list(Listener::read)?,
             rack: r.option(Reader::str)?,
             features: r.list(SupportedFeature::read)?,

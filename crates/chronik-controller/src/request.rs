@@ -9,7 +9,7 @@ mod wire;
 use std::collections::BTreeMap;
 
 use chronik_types::{
-    ClusterId, DirectoryId, Durability, Incarnation, LeaderEpoch, NodeId, PartitionEpoch,
+    BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId, PartitionEpoch,
     PartitionId, TopicId, Uuid,
 };
 
@@ -44,7 +44,7 @@ pub enum ControllerRequest {
         /// Who asks.
         node: NodeId,
         /// In which life.
-        incarnation: Incarnation,
+        broker_epoch: BrokerEpoch,
     },
     /// Kafka's AlterPartition: a leader proposes an ISR.
     AlterPartition(AlterPartition),
@@ -153,7 +153,7 @@ pub struct RegisterBroker {
     /// What the directory holds.
     pub directory_state: DirectoryState,
     /// The life in which it was stopped cleanly, if it was (Kafka: previous broker epoch).
-    pub previous_incarnation: Option<Incarnation>,
+    pub previous_broker_epoch: Option<BrokerEpoch>,
     /// Partitions that recovery found damaged.
     pub damaged: Vec<(TopicId, PartitionId)>,
     /// Partitions whose newest records may have been in memory alone when the broker ended.
@@ -187,7 +187,7 @@ pub struct UpdateBrokerStatus {
     /// The broker.
     pub node: NodeId,
     /// The life that is meant; another one is refused with STALE_BROKER_EPOCH.
-    pub incarnation: Incarnation,
+    pub broker_epoch: BrokerEpoch,
     /// What it is to become.
     pub status: WantedStatus,
 }
@@ -302,7 +302,7 @@ pub struct AlterPartition {
     /// The leader.
     pub node: NodeId,
     /// Its life.
-    pub incarnation: Incarnation,
+    pub broker_epoch: BrokerEpoch,
     /// Rises with every request of this life: one that was overtaken on its way must not be decided,
     /// because its sender has concluded from the answer to a later one.
     pub attempt: u64,
@@ -321,7 +321,7 @@ pub struct AlterPartitionItem {
     pub partition_epoch: PartitionEpoch,
     /// The proposed members, each with the life that fetched (unknown: not checked). A leader that
     /// leaves itself out has found its log damaged: one of them is to lead.
-    pub isr: Vec<(NodeId, Option<Incarnation>)>,
+    pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
 /// Leaders to elect.

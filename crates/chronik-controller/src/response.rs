@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_types::{
-    ErrorCode, Incarnation, LogIndex, PartitionId, ProducerId, TopicId, TopicName,
+    BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, TopicId, TopicName,
 };
 
 use crate::record::{ConfigResource, PartitionRegistration};
@@ -107,7 +107,7 @@ pub enum ControllerResponse {
     /// The cluster is there.
     CreateCluster(ItemResult<()>),
     /// The broker's life is the index of its registration.
-    RegisterBroker(ItemResult<Incarnation>),
+    RegisterBroker(ItemResult<BrokerEpoch>),
     /// The status is as asked.
     UpdateBrokerStatus(ItemResult<()>),
     /// The broker is gone.
@@ -145,10 +145,10 @@ impl ControllerResponse {
     #[must_use]
     pub fn settle(self, assumed: LogIndex, index: LogIndex) -> Self {
         match self {
-            Self::RegisterBroker(Ok(incarnation))
-                if incarnation == Incarnation::new(assumed.get()) =>
+            Self::RegisterBroker(Ok(broker_epoch))
+                if broker_epoch == BrokerEpoch::new(assumed.get()) =>
             {
-                Self::RegisterBroker(Ok(Incarnation::new(index.get())))
+                Self::RegisterBroker(Ok(BrokerEpoch::new(index.get())))
             }
             other => other,
         }

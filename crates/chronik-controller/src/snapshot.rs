@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_types::{ClusterId, Incarnation, LogIndex, ProducerId, TopicId};
+use chronik_types::{BrokerEpoch, ClusterId, LogIndex, ProducerId, TopicId};
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
@@ -123,7 +123,7 @@ fn write_broker(w: &mut Writer, broker: &BrokerRegistration) {
         node: broker.node,
         directory_id: broker.directory_id,
         incarnation_id: broker.incarnation_id,
-        amends: Some(broker.incarnation),
+        amends: Some(broker.broker_epoch),
         listeners: broker.listeners.clone(),
         rack: broker.rack.clone(),
         features: broker.features.clone(),
@@ -138,7 +138,7 @@ fn read_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, De
     let broker = BrokerRegistered::read(r)?;
     Ok(BrokerRegistration {
         node: broker.node,
-        incarnation: broker.amends.unwrap_or(Incarnation::new(0)),
+        broker_epoch: broker.amends.unwrap_or(BrokerEpoch::new(0)),
         incarnation_id: broker.incarnation_id,
         directory_id: broker.directory_id,
         listeners: broker.listeners,

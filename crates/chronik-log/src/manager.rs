@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use chronik_io::Env;
 use chronik_io::task::spawn_owner;
-use chronik_types::{Durability, Incarnation, Offset, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
 use tokio::task::JoinHandle;
 
 use crate::config::{Layout, LogConfig, LogManagerOptions, UpkeepOptions};
@@ -73,8 +73,8 @@ pub struct RecoveryReport {
     pub offline: Vec<(PartitionKey, Loss)>,
     /// Whether the directory had been closed properly: nothing had to be redone.
     pub clean: bool,
-    /// The broker's life in which it was closed, if that was properly; see [`LogManager::close_in`].
-    pub closed_in: Option<Incarnation>,
+    /// The broker's life in which it was closed, if that was properly; see [`LogManager::close_with_broker_epoch`].
+    pub closed_with_broker_epoch: Option<BrokerEpoch>,
     /// Valid frames in the journal.
     pub journal_frames: u64,
     /// Bytes of the journal that were read.
@@ -334,12 +334,15 @@ impl LogManager {
     /// Stops: everything is checkpointed, Kafka's checkpoint files are written, the tasks end.
     /// Appends after this fail.
     pub async fn close(&self) -> Result<(), LogError> {
-        self.close_in(None).await
+        self.close_with_broker_epoch(None).await
     }
 
     /// As [`LogManager::close`], and the next start is told in which of the broker's lives it was,
     /// unless something was left to the kernel.
-    pub async fn close_in(&self, life: Option<Incarnation>) -> Result<(), LogError> {
+    pub async fn close_with_broker_epoch(
+        &self,
+        broker_epoch: Option<BrokerEpoch>,
+    ) -> Result<(), LogError> {
         self.tasks.stop_cleaning.send_replace(true);
         for task in [&self.tasks.cleaner, &self.tasks.remover] {
             let task = lock(task).take();
@@ -363,8 +366,8 @@ impl LogManager {
         }
         let logs = self.all();
         // A full disk puts checkpoints off.
-        let life = life.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
-        checkpoint_files::write(&self.shared, &logs, life).await?;
+        let broker_epoch = broker_epoch.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
+        checkpoint_files::write(&self.shared, &logs, broker_epoch).await?;
         Ok(())
     }
 

@@ -22,7 +22,7 @@ mod replica;
 use std::time::Duration;
 
 use chronik_types::{
-    Durability, Incarnation, Instant, LeaderEpoch, NodeId, Offset, PartitionEpoch,
+    BrokerEpoch, Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionEpoch,
 };
 
 use crate::acks::{Acks, AppendRefused, MinIsr};
@@ -66,7 +66,7 @@ pub struct FollowerFetch {
     /// Who fetches.
     pub node: NodeId,
     /// In which of its lives.
-    pub incarnation: Incarnation,
+    pub broker_epoch: BrokerEpoch,
     /// Exclusive end of its log.
     pub fetch_offset: Offset,
     /// Exclusive end of what is synced there, if it said so.
@@ -81,7 +81,7 @@ pub enum FetchRefused {
     /// No replica of this partition: UNKNOWN_LEADER_EPOCH, one of the two is behind.
     NotReplica,
     /// From an earlier life of a node that has fetched in a later one: NOT_LEADER_OR_FOLLOWER.
-    StaleIncarnation,
+    StaleBrokerEpoch,
     /// Beyond the leader's log end: OFFSET_OUT_OF_RANGE.
     BeyondEnd,
 }
@@ -250,15 +250,15 @@ impl Leader {
         let (durability, log_end) = (self.settings.durability, self.log.log_end);
         let known = self.followers.iter_mut().find(|f| f.node == fetch.node);
         let follower = known.ok_or(FetchRefused::NotReplica)?;
-        if follower.incarnation > Some(fetch.incarnation) {
-            return Err(FetchRefused::StaleIncarnation);
+        if follower.broker_epoch > Some(fetch.broker_epoch) {
+            return Err(FetchRefused::StaleBrokerEpoch);
         }
         if fetch.fetch_offset > log_end {
             return Err(FetchRefused::BeyondEnd);
         }
         if follower
-            .incarnation
-            .is_some_and(|known| known < fetch.incarnation)
+            .broker_epoch
+            .is_some_and(|known| known < fetch.broker_epoch)
         {
             // What its earlier life held may be lost.
             *follower = Replica::new(fetch.node, now, log_end, false);

@@ -1,6 +1,6 @@
 //! What the metadata says about a partition, as far as its replicas need it.
 
-use chronik_types::{Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
+use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
 /// A partition's registration: one state of the metadata log, never a guess.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,4 +19,4 @@ pub struct Registration {
 
 /// Under which incarnation this node's metadata image has a broker that may be in sync; `None` for
 /// one that is unknown, fenced or shutting down.
-pub type Brokers<'a> = &'a dyn Fn(NodeId) -> Option<Incarnation>;
+pub type Brokers<'a> = &'a dyn Fn(NodeId) -> Option<BrokerEpoch>;

@@ -13,7 +13,7 @@ use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, CreateTopics, MetadataImage, TopicImage,
 };
 use chronik_io::Env;
-use chronik_types::{ClusterId, ErrorCode, Incarnation, LogIndex, NodeId, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, TopicId};
 use tokio::sync::watch;
 
 use crate::broker::fetch_session::FetchSessions;
@@ -73,9 +73,9 @@ pub(crate) struct Shared {
     /// What requests share in [`Shared::catch_up`].
     pub(crate) catching_up: CatchUp,
     /// This life of the broker, once it registered.
-    pub(crate) incarnation: watch::Sender<Option<Incarnation>>,
+    pub(crate) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// The life before, if it ended with a clean stop.
-    pub(crate) previous_incarnation: Option<Incarnation>,
+    pub(crate) previous_broker_epoch: Option<BrokerEpoch>,
     /// Whether the metadata may have this process.
     pub(crate) asked_to_register: AtomicBool,
     /// Partitions whose logs recovery found damaged.
@@ -110,8 +110,8 @@ impl Shared {
     }
 
     /// This life of the broker, once it registered.
-    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
-        *self.incarnation.borrow()
+    pub(crate) fn broker_epoch(&self) -> Option<BrokerEpoch> {
+        *self.broker_epoch.borrow()
     }
 
     /// A partition that this node holds. For one that lies elsewhere the error says who leads it.

@@ -171,7 +171,7 @@ impl Node {
         let has_others = !is_alone || raft.metrics().members.len() > 1;
         let internal = listeners::for_nodes(&config, has_others).await?;
         let (internal, internal_address) = internal.unzip();
-        let incarnation = watch::Sender::new(None);
+        let broker_epoch = watch::Sender::new(None);
         let formation = Formation::new(
             env.clone(),
             Arc::clone(&data_dir),
@@ -185,7 +185,7 @@ impl Node {
                     .as_ref()
                     .map_or_else(String::new, Endpoint::address),
                 has_partitions,
-                life: incarnation.subscribe(),
+                broker_epoch: broker_epoch.subscribe(),
                 duplicate_max: config.registration_timeout,
             },
         );
@@ -216,8 +216,8 @@ impl Node {
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             image: image_watch,
             catching_up: CatchUp::new(env.clock.clone()),
-            incarnation,
-            previous_incarnation: report.closed_in,
+            broker_epoch,
+            previous_broker_epoch: report.closed_with_broker_epoch,
             asked_to_register: AtomicBool::new(false),
             unsynced,
             damaged: report
@@ -329,11 +329,15 @@ impl Node {
         replicas.replication().high_watermarks.write(replicas);
         // Who was never registered has written nothing since the life before.
         let asked = self.shared.asked_to_register.load(Ordering::Relaxed);
-        let before = self.shared.previous_incarnation.filter(|_| !asked);
-        let life = replicas.life(&self.shared.image()).or(before);
+        let before = self.shared.previous_broker_epoch.filter(|_| !asked);
+        let broker_epoch = replicas.broker_epoch(&self.shared.image()).or(before);
         let stop = async {
             self.raft.shutdown().await;
-            self.shared.replicas.logs().close_in(life).await
+            self.shared
+                .replicas
+                .logs()
+                .close_with_broker_epoch(broker_epoch)
+                .await
         };
         match tokio::time::timeout(SHUTDOWN_TIMEOUT, stop).await {
             Ok(Ok(())) => {}

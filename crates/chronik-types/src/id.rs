@@ -51,8 +51,8 @@ number! {
     NodeId(i32)
 }
 number! {
-    /// One life of a broker: the index of its registration in the metadata log (Kafka: broker epoch).
-    Incarnation(u64)
+    /// Identifies one registration of a broker: the index of that record in the metadata log.
+    BrokerEpoch(u64)
 }
 number! {
     /// A partition's number within its topic, from 0.

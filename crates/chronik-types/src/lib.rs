@@ -11,7 +11,7 @@ mod topic_name;
 
 pub use error_code::ErrorCode;
 pub use id::{
-    ClusterId, DirectoryId, Durability, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset,
+    BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
     Uuid,
 };

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{Durability, ErrorCode, Incarnation, NodeId, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, Durability, ErrorCode, NodeId, PartitionId, TopicId};
 
-use super::{assumed_index, check_cluster, check_incarnation, election};
+use super::{assumed_index, check_broker_epoch, check_cluster, election};
 use crate::election::Loss;
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::record::{BrokerRegistered, MetadataRecord, PartitionRegistration};
@@ -18,7 +18,7 @@ pub(super) fn register(
     image: &MetadataImage,
     request: &RegisterBroker,
     records: &mut Vec<MetadataRecord>,
-) -> ItemResult<Incarnation> {
+) -> ItemResult<BrokerEpoch> {
     let Some(cluster_id) = image.cluster_id() else {
         // The cluster is still being created: the broker's lifecycle tries again.
         return Err(ApiError::bare(ErrorCode::NotController));
@@ -26,14 +26,14 @@ pub(super) fn register(
     check_cluster(cluster_id, request.cluster_id)?;
     check_directory(image, request)?;
     check_features(image, request)?;
-    let assumed = Incarnation::new(assumed_index(image).get());
+    let assumed = BrokerEpoch::new(assumed_index(image).get());
     let before = image.broker(request.node);
     let amends = match before {
         Some(before) if before.incarnation_id == request.incarnation_id => {
             if same_facts(before, request) {
-                return Ok(before.incarnation);
+                return Ok(before.broker_epoch);
             }
-            Some(before.incarnation)
+            Some(before.broker_epoch)
         }
         Some(before) if supersedes(before, request, assumed) => None,
         Some(before) => {
@@ -50,7 +50,7 @@ pub(super) fn register(
         None => None,
     };
     if amends.is_none() {
-        end_earlier_life(image, request, before, records);
+        end_previous_broker_epoch(image, request, before, records);
     }
     records.push(MetadataRecord::BrokerRegistered(BrokerRegistered {
         node: request.node,
@@ -67,8 +67,8 @@ pub(super) fn register(
 
 /// Whether a new process may take the place of the registered one. The directory's lock proves the
 /// old one dead if the directory is the same; otherwise its session must have ended.
-fn supersedes(before: &BrokerRegistration, request: &RegisterBroker, assumed: Incarnation) -> bool {
-    before.incarnation != assumed && (before.directory_id == request.directory_id || before.fenced)
+fn supersedes(before: &BrokerRegistration, request: &RegisterBroker, assumed: BrokerEpoch) -> bool {
+    before.broker_epoch != assumed && (before.directory_id == request.directory_id || before.fenced)
 }
 
 fn same_facts(before: &BrokerRegistration, request: &RegisterBroker) -> bool {
@@ -118,7 +118,7 @@ fn check_features(image: &MetadataImage, request: &RegisterBroker) -> ItemResult
 
 /// Takes the broker out of what it led and was in sync for. Where its data is not what it was, it
 /// also leaves the ELR.
-fn end_earlier_life(
+fn end_previous_broker_epoch(
     image: &MetadataImage,
     request: &RegisterBroker,
     before: Option<&BrokerRegistration>,
@@ -127,7 +127,7 @@ fn end_earlier_life(
     let same_directory = before.is_some_and(|before| before.directory_id == request.directory_id);
     // One that was removed and comes back: its directory was forgotten with it.
     let returns = before.is_none() && request.directory_state != DirectoryState::Lost;
-    let is_last = before.map(|before| before.incarnation) == request.previous_incarnation;
+    let is_last = before.map(|before| before.broker_epoch) == request.previous_broker_epoch;
     let unsynced: BTreeSet<_> = request.unsynced.iter().collect();
     let loss = |topic: &TopicImage, id: PartitionId, state: &PartitionRegistration| {
         // Where nobody else has the partition, whatever is there is the best there is.
@@ -194,7 +194,7 @@ pub(super) fn update_status(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
     let node = request.node;
-    check_incarnation(image, node, request.incarnation)?;
+    check_broker_epoch(image, node, request.broker_epoch)?;
     let (fenced, shutting_down) = image.broker(node).map_or((true, false), |broker| {
         (broker.fenced, broker.shutting_down)
     });

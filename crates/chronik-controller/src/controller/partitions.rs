@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::topics::{check_assignment, excessive, new_partitions, place_checked};
-use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random, check_incarnation, election};
+use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random, check_broker_epoch, election};
 use crate::election::Loss;
 use crate::image::{MetadataImage, TopicImage};
 use crate::placement::candidates;
@@ -136,7 +136,7 @@ pub(super) fn alter(
     request: &AlterPartition,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<AlterPartitionResults> {
-    check_incarnation(image, request.node, request.incarnation)?;
+    check_broker_epoch(image, request.node, request.broker_epoch)?;
     let mut results = BTreeMap::new();
     for (id, items) in &request.topics {
         let mut asked = BTreeSet::new();
@@ -199,10 +199,11 @@ fn alter_one(
     if !known || proposed.len() != item.isr.len() || proposed.is_empty() {
         return refuse(ErrorCode::InvalidRequest);
     }
-    let eligible = item.isr.iter().all(|(node, incarnation)| {
+    let eligible = item.isr.iter().all(|(node, broker_epoch)| {
         image.broker(*node).is_some_and(|broker| {
-            let is_of_this_life = incarnation.is_none_or(|life| life == broker.incarnation);
-            broker.is_active() && is_of_this_life && may_follow(image, topic, before, *node)
+            let is_of_this_broker_epoch =
+                broker_epoch.is_none_or(|broker_epoch| broker_epoch == broker.broker_epoch);
+            broker.is_active() && is_of_this_broker_epoch && may_follow(image, topic, before, *node)
         })
     });
     if !eligible {

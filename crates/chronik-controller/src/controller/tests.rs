@@ -10,7 +10,7 @@ mod topics;
 use std::fmt::Write as _;
 
 use chronik_types::{
-    ClusterId, DirectoryId, Durability, ErrorCode, Incarnation, LogIndex, NodeId, PartitionId,
+    BrokerEpoch, ClusterId, DirectoryId, Durability, ErrorCode, LogIndex, NodeId, PartitionId,
     TopicId, TopicName, Uuid,
 };
 use expect_test::{Expect, expect};
@@ -123,7 +123,7 @@ impl World {
 
     fn register_from(&mut self, id: i32, dir: u8, state: DirectoryState) -> ControllerResponse {
         // Who was stopped cleanly was so in his last life.
-        let last = self.image.broker(node(id)).map(|last| last.incarnation);
+        let last = self.image.broker(node(id)).map(|last| last.broker_epoch);
         let previous = last.filter(|_| state == DirectoryState::Clean);
         self.register_after(id, dir, state, previous)
     }
@@ -133,11 +133,11 @@ impl World {
         id: i32,
         dir: u8,
         state: DirectoryState,
-        previous_incarnation: Option<Incarnation>,
+        previous_broker_epoch: Option<BrokerEpoch>,
     ) -> ControllerResponse {
         self.register_with(id, dir, |request| {
             request.directory_state = state;
-            request.previous_incarnation = previous_incarnation;
+            request.previous_broker_epoch = previous_broker_epoch;
         })
     }
 
@@ -156,7 +156,7 @@ impl World {
             incarnation_id: Uuid::from_bytes(incarnation_id),
             directory_id: DirectoryId::new(uuid(dir)),
             directory_state: DirectoryState::Intact,
-            previous_incarnation: None,
+            previous_broker_epoch: None,
             damaged: vec![],
             unsynced: vec![],
             listeners: vec![Listener {
@@ -176,15 +176,18 @@ impl World {
         self.register_from(id, u8::try_from(id).expect("small"), state)
     }
 
-    fn incarnation(&self, id: i32) -> Incarnation {
-        self.image.broker(node(id)).expect("registered").incarnation
+    fn broker_epoch(&self, id: i32) -> BrokerEpoch {
+        self.image
+            .broker(node(id))
+            .expect("registered")
+            .broker_epoch
     }
 
     fn status(&mut self, id: i32, status: WantedStatus) -> ControllerResponse {
-        let incarnation = self.incarnation(id);
+        let broker_epoch = self.broker_epoch(id);
         self.submit(ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
             node: node(id),
-            incarnation,
+            broker_epoch,
             status,
         }))
     }
@@ -291,7 +294,7 @@ fn alter_partition_checks_in_kafkas_order() {
     world.status(3, WantedStatus::Fenced);
     let id = world.topic_id("a");
     let mut ask = |sender: i32, leader_epoch: i32, partition_epoch: i32, isr: &[i32]| {
-        let incarnation = world.incarnation(sender);
+        let broker_epoch = world.broker_epoch(sender);
         let item = AlterPartitionItem {
             partition: PartitionId::new(0),
             leader_epoch: chronik_types::LeaderEpoch::new(leader_epoch),
@@ -301,7 +304,7 @@ fn alter_partition_checks_in_kafkas_order() {
         let response = world.submit(ControllerRequest::AlterPartition(AlterPartition {
             attempt: 0,
             node: node(sender),
-            incarnation,
+            broker_epoch,
             topics: [(id, vec![item])].into(),
         }));
         let ControllerResponse::AlterPartition(Ok(results)) = response else {
@@ -565,8 +568,8 @@ proptest! {
                 6 => { world.status(id, WantedStatus::ShuttingDown); }
                 7 => { world.status(id, WantedStatus::DiskFull); }
                 _ => {
-                    let incarnation = world.incarnation(id);
-                    world.submit(ControllerRequest::AllocateProducerIds { node: node(id), incarnation });
+                    let broker_epoch = world.broker_epoch(id);
+                    world.submit(ControllerRequest::AllocateProducerIds { node: node(id), broker_epoch });
                 }
             }
             for topic in world.image.topics() {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_types::{Incarnation, LogIndex, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, LogIndex, PartitionId, TopicId};
 
 use super::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::delta::{MetadataDelta, TopicDelta};
@@ -138,9 +138,9 @@ impl MetadataImage {
             broker.node,
             Arc::new(BrokerRegistration {
                 node: broker.node,
-                incarnation: broker
+                broker_epoch: broker
                     .amends
-                    .unwrap_or_else(|| Incarnation::new(index.get())),
+                    .unwrap_or_else(|| BrokerEpoch::new(index.get())),
                 incarnation_id: broker.incarnation_id,
                 directory_id: broker.directory_id,
                 listeners: broker.listeners.clone(),

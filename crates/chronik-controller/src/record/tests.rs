@@ -103,7 +103,7 @@ fn broker() -> impl Strategy<Value = BrokerRegistered> {
                 node: NodeId::new(node),
                 directory_id: DirectoryId::new(dir),
                 incarnation_id: id,
-                amends: amends.map(Incarnation::new),
+                amends: amends.map(BrokerEpoch::new),
                 listeners,
                 rack,
                 features,

@@ -10,7 +10,7 @@
 mod tests;
 
 use chronik_types::{
-    ClusterId, DirectoryId, Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, TopicId,
+    BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, TopicId,
 };
 
 use super::{
@@ -51,9 +51,9 @@ impl ControllerRequest {
                 w.list(request.resources.iter(), |w, resource| resource.write(w));
                 w.bool(request.validate_only);
             }
-            Self::AllocateProducerIds { node, incarnation } => {
+            Self::AllocateProducerIds { node, broker_epoch } => {
                 w.node(*node);
-                w.u64(incarnation.get());
+                w.u64(broker_epoch.get());
             }
             Self::AlterPartition(request) => request.write(&mut w),
             Self::ElectLeaders(request) => request.write(&mut w),
@@ -106,7 +106,7 @@ impl ControllerRequest {
             }
             RequestKind::AllocateProducerIds => Self::AllocateProducerIds {
                 node: r.node()?,
-                incarnation: Incarnation::new(r.u64()?),
+                broker_epoch: BrokerEpoch::new(r.u64()?),
             },
             RequestKind::AlterPartition => Self::AlterPartition(AlterPartition::read(r)?),
             RequestKind::ElectLeaders => Self::ElectLeaders(ElectLeaders::read(r)?),
@@ -151,7 +151,9 @@ impl RegisterBroker {
         w.uuid(self.incarnation_id);
         w.uuid(self.directory_id.get());
         self.directory_state.write(w);
-        w.option(self.previous_incarnation, |w, life| w.u64(life.get()));
+        w.option(self.previous_broker_epoch, |w, broker_epoch| {
+            w.u64(broker_epoch.get())
+        });
         for partitions in [&self.damaged, &self.unsynced] {
             w.list(partitions.iter(), |w, (topic, partition)| {
                 w.uuid(topic.get());
@@ -172,7 +174,7 @@ impl RegisterBroker {
             incarnation_id: r.uuid()?,
             directory_id: DirectoryId::new(r.uuid()?),
             directory_state: DirectoryState::read(r)?,
-            previous_incarnation: r.option(|r| Ok(Incarnation::new(r.u64()?)))?,
+            previous_broker_epoch: r.option(|r| Ok(BrokerEpoch::new(r.u64()?)))?,
             damaged: r.list(partition)?,
             unsynced: r.list(partition)?,
             listeners: r.list(Listener::read)?,
@@ -206,14 +208,14 @@ impl DirectoryState {
 impl UpdateBrokerStatus {
     fn write(&self, w: &mut Writer) {
         w.node(self.node);
-        w.u64(self.incarnation.get());
+        w.u64(self.broker_epoch.get());
         self.status.write(w);
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             node: r.node()?,
-            incarnation: Incarnation::new(r.u64()?),
+            broker_epoch: BrokerEpoch::new(r.u64()?),
             status: WantedStatus::read(r)?,
         })
     }
@@ -362,7 +364,7 @@ impl AlterConfigOp {
 impl AlterPartition {
     fn write(&self, w: &mut Writer) {
         w.node(self.node);
-        w.u64(self.incarnation.get());
+        w.u64(self.broker_epoch.get());
         w.u64(self.attempt);
         w.list(self.topics.iter(), |w, (topic, items)| {
             w.uuid(topic.get());
@@ -377,7 +379,7 @@ impl AlterPartition {
         };
         Ok(Self {
             node: r.node()?,
-            incarnation: Incarnation::new(r.u64()?),
+            broker_epoch: BrokerEpoch::new(r.u64()?),
             attempt: r.u64()?,
             topics: r.list(topic)?.into_iter().collect(),
         })
@@ -389,9 +391,9 @@ impl AlterPartitionItem {
         w.i32(self.partition.get());
         w.i32(self.leader_epoch.get());
         w.i32(self.partition_epoch.get());
-        w.list(self.isr.iter(), |w, (node, incarnation)| {
+        w.list(self.isr.iter(), |w, (node, broker_epoch)| {
             w.node(*node);
-            w.option(*incarnation, |w, incarnation| w.u64(incarnation.get()));
+            w.option(*broker_epoch, |w, broker_epoch| w.u64(broker_epoch.get()));
         });
     }
 
@@ -400,7 +402,7 @@ impl AlterPartitionItem {
             partition: PartitionId::new(r.i32()?),
             leader_epoch: LeaderEpoch::new(r.i32()?),
             partition_epoch: PartitionEpoch::new(r.i32()?),
-            isr: r.list(|r| Ok((r.node()?, r.option(|r| Ok(Incarnation::new(r.u64()?)))?)))?,
+            isr: r.list(|r| Ok((r.node()?, r.option(|r| Ok(BrokerEpoch::new(r.u64()?)))?)))?,
         })
     }
 }

@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use chronik_types::{ErrorCode, Incarnation, PartitionId, ProducerId, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, PartitionId, ProducerId, TopicId};
 
 use super::{
     AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
@@ -58,7 +58,7 @@ impl ControllerResponse {
             | Self::RemoveBroker(result)
             | Self::UpdateFeatures(result) => write_result(w, result, write_nothing),
             Self::RegisterBroker(result) => {
-                write_result(w, result, |w, incarnation| w.u64(incarnation.get()));
+                write_result(w, result, |w, broker_epoch| w.u64(broker_epoch.get()));
             }
             Self::CreateTopics(topics) => w.list(topics.iter(), |w, (name, result)| {
                 w.str(name);
@@ -104,7 +104,7 @@ impl ControllerResponse {
         Ok(match kind {
             RequestKind::CreateCluster => Self::CreateCluster(read_result(r, read_nothing)?),
             RequestKind::RegisterBroker => {
-                Self::RegisterBroker(read_result(r, |r| Ok(Incarnation::new(r.u64()?)))?)
+                Self::RegisterBroker(read_result(r, |r| Ok(BrokerEpoch::new(r.u64()?)))?)
             }
             RequestKind::UpdateBrokerStatus => {
                 Self::UpdateBrokerStatus(read_result(r, read_nothing)?)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::{Disk, OpenMode};
-use chronik_types::{Incarnation, Offset};
+use chronik_types::{BrokerEpoch, Offset};
 
 use crate::error::FileError;
 use crate::index::open_if_there;
@@ -21,11 +21,11 @@ pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The mark's field for the life of the broker that stopped; -1 for none.
 const BROKER_EPOCH: &str = "brokerEpoch";
 
-/// Writes all of them. `life` is that of the broker which stops.
+/// Writes all of them. `broker_epoch` is that of the broker which stops.
 pub(super) async fn write(
     shared: &Shared,
     logs: &[Arc<PartitionLog>],
-    life: Option<Incarnation>,
+    broker_epoch: Option<BrokerEpoch>,
 ) -> Result<(), FileError> {
     let root = &shared.layout.root;
     let disk = &*shared.env.disk;
@@ -49,7 +49,8 @@ pub(super) async fn write(
         let (key, offset) = (log.key(), log.compaction().cleaned_offset);
         cleaned.push_str(&format!("{} {} {offset}\n", key.topic, key.partition));
     }
-    let epoch = life.map_or_else(|| "-1".to_owned(), |life| life.to_string());
+    let epoch =
+        broker_epoch.map_or_else(|| "-1".to_owned(), |broker_epoch| broker_epoch.to_string());
     let files = [
         (
             "recovery-point-offset-checkpoint",
@@ -82,7 +83,7 @@ pub(super) async fn write(
 }
 
 /// The life of the broker that the mark names.
-pub(super) fn closed_in(shared: &Shared) -> Result<Option<Incarnation>, FileError> {
+pub(super) fn closed_with_broker_epoch(shared: &Shared) -> Result<Option<BrokerEpoch>, FileError> {
     let path = shared.layout.root.join(CLEAN_SHUTDOWN);
     let Some(file) = open_if_there(&*shared.env.disk, &path, OpenMode::Read)? else {
         return Ok(None);
@@ -95,7 +96,7 @@ pub(super) fn closed_in(shared: &Shared) -> Result<Option<Incarnation>, FileErro
     let digits = value.split(|c: char| !c.is_ascii_digit()).next();
     // Nothing else is a life, -1 neither.
     let epoch = digits.and_then(|digits| digits.parse().ok());
-    Ok(epoch.map(Incarnation::new))
+    Ok(epoch.map(BrokerEpoch::new))
 }
 
 async fn replace(disk: &dyn Disk, root: &Path, name: &str, text: String) -> Result<(), FileError> {

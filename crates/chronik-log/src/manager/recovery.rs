@@ -24,7 +24,7 @@ use crate::log::{
     Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, dir_name_of, finish_swaps,
     is_partition_dir,
 };
-use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_in};
+use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
 use crate::shared::{Deletion, Shared};
 
 /// What the manager starts with.
@@ -174,14 +174,18 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     }
     let strays = strays(shared, &recovered_logs)?;
     let clean = appends_redone == 0 && scanned.hole.is_none() && has_clean_mark(shared)?;
-    let closed_in = if clean { closed_in(shared)? } else { None };
+    let closed_with_broker_epoch = if clean {
+        closed_with_broker_epoch(shared)?
+    } else {
+        None
+    };
     // What was damaged before has been kept aside then.
     let damaged = scanned.hole.is_some() || offline.iter().any(|(_, loss)| *loss != Loss::Before);
     let report = RecoveryReport {
         logs: 0,
         offline,
         clean,
-        closed_in,
+        closed_with_broker_epoch,
         journal_frames: scanned.frames,
         journal_bytes: scanned.bytes,
         appends_redone,

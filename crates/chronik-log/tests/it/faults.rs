@@ -4,7 +4,7 @@ use chronik_io::ExitCode;
 use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
 use chronik_log::{AppendError, LogConfig, LogManagerOptions};
-use chronik_types::{Durability, Incarnation, LeaderEpoch, Offset};
+use chronik_types::{BrokerEpoch, Durability, LeaderEpoch, Offset};
 
 use crate::support::*;
 
@@ -272,11 +272,11 @@ async fn a_stop_that_leaves_records_to_the_kernel_does_not_count_as_one_of_a_lif
             let put_off = "*/t-0/leader-epoch-checkpoint.tmp";
             world.disk.inject(put_off, Fault::ShortWrite);
         }
-        let life = Some(Incarnation::new(7));
-        manager.close_in(life).await.unwrap();
+        let life = Some(BrokerEpoch::new(7));
+        manager.close_with_broker_epoch(life).await.unwrap();
         world.disk.heal_all();
         let (manager, report) = world.open().await;
-        assert_eq!(report.closed_in, life.filter(|_| !is_full));
+        assert_eq!(report.closed_with_broker_epoch, life.filter(|_| !is_full));
         manager.close().await.unwrap();
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
 use chronik_log::{AppendError, LogConfig, LogManagerOptions, ReadError};
-use chronik_types::{Durability, Incarnation, LeaderEpoch, Offset, Timestamp};
+use chronik_types::{BrokerEpoch, Durability, LeaderEpoch, Offset, Timestamp};
 
 use crate::support::*;
 
@@ -90,19 +90,28 @@ async fn a_log_that_is_set_aside_keeps_its_records_whenever_the_power_goes() {
 async fn the_life_that_closed_a_directory_is_told_to_the_next_start_and_to_no_later_one() {
     let world = RealWorld::new();
     let (manager, report) = world.open().await;
-    assert_eq!(report.closed_in, None);
-    let life = Some(Incarnation::new(7));
-    manager.close_in(life).await.unwrap();
+    assert_eq!(report.closed_with_broker_epoch, None);
+    let life = Some(BrokerEpoch::new(7));
+    manager.close_with_broker_epoch(life).await.unwrap();
 
     let (manager, report) = world.open().await;
-    assert_eq!((report.clean, report.closed_in), (true, life));
+    assert_eq!(
+        (report.clean, report.closed_with_broker_epoch),
+        (true, life)
+    );
     // Nothing was written, and nothing closed.
     drop(manager);
     let (manager, report) = world.open().await;
-    assert_eq!((report.clean, report.closed_in), (false, None));
+    assert_eq!(
+        (report.clean, report.closed_with_broker_epoch),
+        (false, None)
+    );
     manager.close().await.unwrap();
     let (_, report) = world.open().await;
-    assert_eq!((report.clean, report.closed_in), (true, None));
+    assert_eq!(
+        (report.clean, report.closed_with_broker_epoch),
+        (true, None)
+    );
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use chronik_types::{ErrorCode, Incarnation, Instant, LeaderEpoch, NodeId, PartitionEpoch};
+use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, PartitionEpoch};
 
 use super::replica::Replica;
 use super::{Leader, LeaderEffects};
@@ -38,7 +38,7 @@ pub struct IsrProposal {
     pub partition_epoch: PartitionEpoch,
     /// The members, with the incarnation that fetched; `None` for the leader itself and for members
     /// that have not fetched yet. Without the leader, one of them is to lead.
-    pub isr: Vec<(NodeId, Option<Incarnation>)>,
+    pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
 #[derive(Clone, Debug)]
@@ -54,8 +54,8 @@ impl Leader {
     /// unfenced.
     pub fn check(&mut self, now: Instant, brokers: Brokers<'_>) -> LeaderEffects {
         let awaited = |f: &Replica| {
-            f.incarnation.is_some()
-                && f.incarnation == brokers(f.node)
+            f.broker_epoch.is_some()
+                && f.broker_epoch == brokers(f.node)
                 && f.is_within(JOIN_WAIT, now)
         };
         for at in 0..self.followers.len() {
@@ -92,7 +92,7 @@ impl Leader {
     /// this node leads, ask again.
     pub fn resign(&mut self) -> LeaderEffects {
         let others = self.followers.iter().filter(|f| self.isr.contains(&f.node));
-        let isr: Vec<_> = others.map(|f| (f.node, f.incarnation)).collect();
+        let isr: Vec<_> = others.map(|f| (f.node, f.broker_epoch)).collect();
         let may_propose = self.pending.is_none() && !isr.is_empty();
         LeaderEffects {
             high_watermark: None,
@@ -168,13 +168,13 @@ impl Leader {
         };
         let members = self.followers.iter().filter(belongs);
         let isr: Vec<_> = std::iter::once((self.node, None))
-            .chain(members.map(|f| (f.node, f.incarnation)))
+            .chain(members.map(|f| (f.node, f.broker_epoch)))
             .collect();
         let is_same = isr.len() == self.isr.len() && isr.iter().all(|m| self.isr.contains(&m.0));
         (!is_same).then(|| self.propose_members(isr))
     }
 
-    fn propose_members(&mut self, isr: Vec<(NodeId, Option<Incarnation>)>) -> IsrProposal {
+    fn propose_members(&mut self, isr: Vec<(NodeId, Option<BrokerEpoch>)>) -> IsrProposal {
         let proposal = IsrProposal {
             leader_epoch: self.epoch,
             partition_epoch: self.partition_epoch,
@@ -193,7 +193,7 @@ impl Leader {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)
             && follower.is_comparable
-            && follower.incarnation.is_some()
-            && follower.incarnation == brokers(follower.node)
+            && follower.broker_epoch.is_some()
+            && follower.broker_epoch == brokers(follower.node)
     }
 }

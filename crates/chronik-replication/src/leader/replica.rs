@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use chronik_types::{Durability, Incarnation, Instant, NodeId, Offset};
+use chronik_types::{BrokerEpoch, Durability, Instant, NodeId, Offset};
 
 use super::FollowerFetch;
 
@@ -18,7 +18,7 @@ use super::FollowerFetch;
 pub(super) struct Replica {
     pub(super) node: NodeId,
     /// `None` until it has fetched in this leader epoch; so are the positions.
-    pub(super) incarnation: Option<Incarnation>,
+    pub(super) broker_epoch: Option<BrokerEpoch>,
     pub(super) log_start: Option<Offset>,
     fetch_offset: Option<Offset>,
     durable_offset: Option<Offset>,
@@ -50,7 +50,7 @@ impl Replica {
     pub(super) fn new(node: NodeId, now: Instant, log_end: Offset, in_sync: bool) -> Self {
         Self {
             node,
-            incarnation: None,
+            broker_epoch: None,
             log_start: None,
             fetch_offset: None,
             durable_offset: None,
@@ -86,7 +86,7 @@ impl Replica {
         log_end: Offset,
         durability: Durability,
     ) {
-        self.incarnation = Some(fetch.incarnation);
+        self.broker_epoch = Some(fetch.broker_epoch);
         self.log_start = Some(fetch.log_start);
         self.fetch_offset = Some(fetch.fetch_offset);
         // What lies above the fetch offset is not known to be the leader's.

@@ -6,7 +6,7 @@ use chronik_types::ErrorCode;
 const ME: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
 const THREE: NodeId = NodeId::new(3);
-const LIFE: Incarnation = Incarnation::new(7);
+const BROKER_EPOCH: BrokerEpoch = BrokerEpoch::new(7);
 const LAG_MAX: Duration = Duration::from_secs(30);
 
 fn at(offset: i64) -> Offset {
@@ -18,8 +18,8 @@ fn seconds(seconds: u64) -> Instant {
 }
 
 /// All brokers live their first life.
-fn all(_: NodeId) -> Option<Incarnation> {
-    Some(LIFE)
+fn all(_: NodeId) -> Option<BrokerEpoch> {
+    Some(BROKER_EPOCH)
 }
 
 fn registration(partition_epoch: i32, isr: &[NodeId]) -> Registration {
@@ -60,7 +60,7 @@ fn leader(isr: &[NodeId], known: i64, end: i64, min_isr: usize) -> Leader {
 fn fetch(node: NodeId, end: i64) -> FollowerFetch {
     FollowerFetch {
         node,
-        incarnation: LIFE,
+        broker_epoch: BROKER_EPOCH,
         fetch_offset: at(end),
         durable_offset: Some(at(end)),
         log_start: at(0),
@@ -200,7 +200,7 @@ fn a_follower_below_the_start_of_the_epoch_does_not_join_whatever_the_high_water
 #[test]
 fn a_follower_joins_only_in_the_life_that_the_metadata_knows() {
     let mut leader = leader(&[ME], 0, 7, 1);
-    for known in [None, Some(Incarnation::new(8))] {
+    for known in [None, Some(BrokerEpoch::new(8))] {
         let effects = leader.on_fetch(seconds(1), &fetch(TWO, 7), at(0), &|_| known);
         assert_eq!(effects.unwrap().proposal, None);
     }
@@ -226,10 +226,10 @@ fn a_follower_joins_only_after_it_deleted_what_the_leader_has_deleted() {
 fn a_fetch_of_an_earlier_life_a_stranger_or_the_future_is_refused() {
     let mut leader = leader(&[ME, TWO], 0, 7, 1);
     let mut later = fetch(TWO, 3);
-    later.incarnation = LIFE.next();
+    later.broker_epoch = BROKER_EPOCH.next();
     let _ = leader.on_fetch(seconds(1), &later, at(0), &all);
     let mut refused = |node, end| leader.on_fetch(seconds(1), &fetch(node, end), at(0), &all);
-    assert_eq!(refused(TWO, 7), Err(FetchRefused::StaleIncarnation));
+    assert_eq!(refused(TWO, 7), Err(FetchRefused::StaleBrokerEpoch));
     assert_eq!(refused(NodeId::new(9), 7), Err(FetchRefused::NotReplica));
     assert_eq!(refused(THREE, 8), Err(FetchRefused::BeyondEnd));
     assert_eq!(leader.high_watermark(), at(3));

@@ -7,7 +7,7 @@ use chronik_replication::{
     Acks, Diverging, EpochRefused, FetchAnswer, FetchPosition, Follower, FollowerEffect,
     FollowerFetch, IsrProposal, Leader, LeaderEffects, LeaderSettings, MinIsr, Registration,
 };
-use chronik_types::{Durability, ErrorCode, Incarnation, Instant, LeaderEpoch, NodeId, Offset};
+use chronik_types::{BrokerEpoch, Durability, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 
 use crate::controller::{Controller, Metadata};
 use crate::log::{Log, Record, index, offset};
@@ -24,7 +24,7 @@ struct Node {
     /// The high watermark's checkpoint.
     known: Offset,
     /// `None` while the process is down.
-    life: Option<Incarnation>,
+    broker_epoch: Option<BrokerEpoch>,
     /// How many states of the metadata it has seen.
     seen: usize,
     role: Role,
@@ -38,12 +38,12 @@ enum Role {
 
 /// Every request has an outcome; a lost one's is an error.
 enum Message {
-    Fetch(NodeId, Incarnation, NodeId, FetchPosition),
-    Fetched(NodeId, Incarnation, FetchPosition, FetchAnswer, Vec<Record>),
-    Propose(NodeId, Incarnation, IsrProposal),
+    Fetch(NodeId, BrokerEpoch, NodeId, FetchPosition),
+    Fetched(NodeId, BrokerEpoch, FetchPosition, FetchAnswer, Vec<Record>),
+    Propose(NodeId, BrokerEpoch, IsrProposal),
     Proposed(
         NodeId,
-        Incarnation,
+        BrokerEpoch,
         IsrProposal,
         Result<Registration, ErrorCode>,
     ),
@@ -60,7 +60,7 @@ pub(crate) struct Cluster {
     /// producers with acks=all were told.
     committed: Vec<Record>,
     /// Who led in which epoch.
-    led: BTreeMap<LeaderEpoch, (NodeId, Incarnation)>,
+    led: BTreeMap<LeaderEpoch, (NodeId, BrokerEpoch)>,
     values: u64,
 }
 
@@ -76,7 +76,7 @@ impl Cluster {
             id,
             log: Log::default(),
             known: Offset::ZERO,
-            life: Some(Incarnation::new(0)),
+            broker_epoch: Some(BrokerEpoch::new(0)),
             seen: 0,
             role: Role::None,
         };
@@ -200,7 +200,7 @@ impl Cluster {
 
     fn crash(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.life.take().is_some() {
+        if node.broker_epoch.take().is_some() {
             node.known = node.high_watermark();
             node.role = Role::None;
             node.log.crash(&mut self.random);
@@ -211,8 +211,8 @@ impl Cluster {
 
     fn start(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.life.is_none() {
-            node.life = Some(self.controller.register(node.id));
+        if node.broker_epoch.is_none() {
+            node.broker_epoch = Some(self.controller.register(node.id));
             node.seen = 0;
         }
     }
@@ -224,7 +224,7 @@ impl Cluster {
             .seen
             .checked_sub(1)
             .map(|last| &self.controller.history[last]);
-        if seen.is_some_and(|seen| node.life == Some(seen.lives[&node.id].0)) {
+        if seen.is_some_and(|seen| node.broker_epoch == Some(seen.lives[&node.id].0)) {
             self.controller.set_active(node.id, true);
         }
     }
@@ -235,9 +235,11 @@ impl Cluster {
         let Some(metadata) = self.controller.history.get(node.seen) else {
             return;
         };
-        let Some(life) = node.life else { return };
+        let Some(broker_epoch) = node.broker_epoch else {
+            return;
+        };
         node.seen += 1;
-        if metadata.lives[&node.id].0 != life {
+        if metadata.lives[&node.id].0 != broker_epoch {
             // Of an earlier life: it leads and follows nothing by it.
             return;
         }
@@ -253,7 +255,7 @@ impl Cluster {
                 node.known = node.high_watermark().max(offset(node.log.start));
                 node.role = lead_or_follow(node, self.now, metadata, self.settings);
                 if let Role::Leader(_) = node.role {
-                    let earlier = self.led.insert(epoch, (node.id, life));
+                    let earlier = self.led.insert(epoch, (node.id, broker_epoch));
                     assert_eq!(earlier, None, "I3: two leaders of epoch {epoch}");
                 }
                 LeaderEffects::default()
@@ -275,8 +277,9 @@ impl Cluster {
 
     fn send_proposal(&mut self, at: usize, effects: LeaderEffects) {
         let node = &self.nodes[at];
-        if let (Some(proposal), Some(life)) = (effects.proposal, node.life) {
-            self.network.push(Message::Propose(node.id, life, proposal));
+        if let (Some(proposal), Some(broker_epoch)) = (effects.proposal, node.broker_epoch) {
+            self.network
+                .push(Message::Propose(node.id, broker_epoch, proposal));
         }
     }
 
@@ -288,11 +291,11 @@ impl Cluster {
         let position = node
             .log
             .as_follower(|log| follower.next_fetch(self.now, log));
-        if let (Some(position), Some(life)) = (position, node.life)
+        if let (Some(position), Some(broker_epoch)) = (position, node.broker_epoch)
             && self.network.len() < IN_FLIGHT_MAX
         {
             self.network
-                .push(Message::Fetch(node.id, life, *leader, position));
+                .push(Message::Fetch(node.id, broker_epoch, *leader, position));
         }
     }
 
@@ -309,51 +312,54 @@ impl Cluster {
         }
         let which = self.random.below(self.network.len());
         let outcome = match self.network.remove(which) {
-            Message::Fetch(node, life, _, asked) | Message::Fetched(node, life, asked, _, _) => {
-                Message::Fetched(
-                    node,
-                    life,
-                    asked,
-                    failed(ErrorCode::NetworkException),
-                    vec![],
-                )
-            }
-            Message::Propose(node, life, proposal) | Message::Proposed(node, life, proposal, _) => {
-                Message::Proposed(node, life, proposal, Err(ErrorCode::RequestTimedOut))
-            }
+            Message::Fetch(node, broker_epoch, _, asked)
+            | Message::Fetched(node, broker_epoch, asked, _, _) => Message::Fetched(
+                node,
+                broker_epoch,
+                asked,
+                failed(ErrorCode::NetworkException),
+                vec![],
+            ),
+            Message::Propose(node, broker_epoch, proposal)
+            | Message::Proposed(node, broker_epoch, proposal, _) => Message::Proposed(
+                node,
+                broker_epoch,
+                proposal,
+                Err(ErrorCode::RequestTimedOut),
+            ),
         };
         self.network.push(outcome);
     }
 
     fn deliver(&mut self, which: usize) {
         match self.network.remove(which) {
-            Message::Fetch(node, life, leader, asked) => {
+            Message::Fetch(node, broker_epoch, leader, asked) => {
                 let at = self.at(leader);
-                let (answer, records) = self.serve(at, node, life, &asked);
+                let (answer, records) = self.serve(at, node, broker_epoch, &asked);
                 self.network
-                    .push(Message::Fetched(node, life, asked, answer, records));
+                    .push(Message::Fetched(node, broker_epoch, asked, answer, records));
             }
-            Message::Fetched(node, life, asked, answer, records) => {
+            Message::Fetched(node, broker_epoch, asked, answer, records) => {
                 let at = self.at(node);
-                if self.nodes[at].life == Some(life) {
+                if self.nodes[at].broker_epoch == Some(broker_epoch) {
                     self.nodes[at].take(self.now, &asked, &answer, records);
                 }
             }
-            Message::Propose(node, life, proposal) => {
-                let is_registered = self.controller.newest().lives[&node].0 == life;
+            Message::Propose(node, broker_epoch, proposal) => {
+                let is_registered = self.controller.newest().lives[&node].0 == broker_epoch;
                 let answer = if is_registered {
                     self.controller.alter(node, &proposal)
                 } else {
                     Err(ErrorCode::StaleBrokerEpoch)
                 };
                 self.network
-                    .push(Message::Proposed(node, life, proposal, answer));
+                    .push(Message::Proposed(node, broker_epoch, proposal, answer));
             }
-            Message::Proposed(node, life, proposal, answer) => {
+            Message::Proposed(node, broker_epoch, proposal, answer) => {
                 let at = self.at(node);
                 let node = &mut self.nodes[at];
                 if let Role::Leader(leader) = &mut node.role
-                    && node.life == Some(life)
+                    && node.broker_epoch == Some(broker_epoch)
                 {
                     let metadata = &self.controller.history[node.seen - 1];
                     let answer = answer.as_ref().map_err(|code| *code);
@@ -370,7 +376,7 @@ impl Cluster {
         &mut self,
         at: usize,
         from: NodeId,
-        life: Incarnation,
+        broker_epoch: BrokerEpoch,
         asked: &FetchPosition,
     ) -> (FetchAnswer, Vec<Record>) {
         let node = &mut self.nodes[at];
@@ -412,7 +418,7 @@ impl Cluster {
         }
         let fetch = FollowerFetch {
             node: from,
-            incarnation: life,
+            broker_epoch,
             fetch_offset: asked.fetch_offset,
             durable_offset: match self.settings.durability {
                 Durability::QuorumFsync => asked.durable_offset,
@@ -475,7 +481,7 @@ impl Cluster {
                 self.committed.extend_from_slice(more);
             }
         }
-        for node in self.nodes.iter().filter(|node| node.life.is_some()) {
+        for node in self.nodes.iter().filter(|node| node.broker_epoch.is_some()) {
             let end = index(node.high_watermark());
             let holds = end <= self.committed.len() && node.log.holds(&self.committed, end);
             let name = node.id;
@@ -508,7 +514,7 @@ impl Node {
     }
 
     fn sync(&mut self, end: usize) {
-        if self.life.is_some() {
+        if self.broker_epoch.is_some() {
             self.log.synced = end;
             if let Role::Leader(leader) = &mut self.role {
                 leader.on_local_durable(offset(end));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_replication::{IsrProposal, Registration};
-use chronik_types::{ErrorCode, Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
+use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch};
 
 /// One state of the metadata log.
 #[derive(Clone, Debug)]
@@ -11,13 +11,13 @@ pub(crate) struct Metadata {
     pub(crate) registration: Registration,
     pub(crate) leader: Option<NodeId>,
     /// The registered life of every broker, and whether it is unfenced.
-    pub(crate) lives: BTreeMap<NodeId, (Incarnation, bool)>,
+    pub(crate) lives: BTreeMap<NodeId, (BrokerEpoch, bool)>,
 }
 
 impl Metadata {
-    pub(crate) fn active(&self, node: NodeId) -> Option<Incarnation> {
-        let life = self.lives.get(&node).filter(|life| life.1);
-        life.map(|life| life.0)
+    pub(crate) fn active(&self, node: NodeId) -> Option<BrokerEpoch> {
+        let broker_epoch = self.lives.get(&node).filter(|broker_epoch| broker_epoch.1);
+        broker_epoch.map(|broker_epoch| broker_epoch.0)
     }
 }
 
@@ -39,7 +39,7 @@ impl Controller {
         };
         let lives = nodes
             .iter()
-            .map(|node| (*node, (Incarnation::new(0), true)));
+            .map(|node| (*node, (BrokerEpoch::new(0), true)));
         let first = Metadata {
             registration,
             leader: nodes.first().copied(),
@@ -56,24 +56,24 @@ impl Controller {
     }
 
     /// A process starts: its earlier life leads nothing and is in no ISR any more.
-    pub(crate) fn register(&mut self, node: NodeId) -> Incarnation {
-        let life = Incarnation::new(u64::try_from(self.history.len()).unwrap());
-        self.set_life(node, (life, false));
-        life
+    pub(crate) fn register(&mut self, node: NodeId) -> BrokerEpoch {
+        let broker_epoch = BrokerEpoch::new(u64::try_from(self.history.len()).unwrap());
+        self.set_broker_epoch(node, (broker_epoch, false));
+        broker_epoch
     }
 
     pub(crate) fn set_active(&mut self, node: NodeId, active: bool) {
-        let (life, was_active) = self.newest().lives[&node];
+        let (broker_epoch, was_active) = self.newest().lives[&node];
         if active != was_active {
-            self.set_life(node, (life, active));
+            self.set_broker_epoch(node, (broker_epoch, active));
         }
     }
 
-    fn set_life(&mut self, node: NodeId, life: (Incarnation, bool)) {
+    fn set_broker_epoch(&mut self, node: NodeId, broker_epoch: (BrokerEpoch, bool)) {
         let mut next = self.newest().clone();
-        next.lives.insert(node, life);
+        next.lives.insert(node, broker_epoch);
         let mut isr = next.registration.isr.clone();
-        isr.retain(|member| life.1 || *member != node);
+        isr.retain(|member| broker_epoch.1 || *member != node);
         self.change(next, isr);
     }
 
@@ -127,9 +127,10 @@ impl Controller {
             Some(sender),
             "I3: only the leader of an epoch proposes"
         );
-        let is_eligible = |(node, life): &(NodeId, Option<Incarnation>)| {
-            now.active(*node)
-                .is_some_and(|active| life.is_none_or(|life| life == active))
+        let is_eligible = |(node, broker_epoch): &(NodeId, Option<BrokerEpoch>)| {
+            now.active(*node).is_some_and(|active| {
+                broker_epoch.is_none_or(|broker_epoch| broker_epoch == active)
+            })
         };
         if !proposal.isr.iter().all(is_eligible) {
             return Err(ErrorCode::IneligibleReplica);

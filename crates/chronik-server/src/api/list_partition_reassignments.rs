@@ -165,7 +165,7 @@ mod tests {
         };
         let in_sync = AlterPartition {
             node: ONE,
-            incarnation: image.broker(ONE).expect("registered").incarnation,
+            broker_epoch: image.broker(ONE).expect("registered").broker_epoch,
             attempt: 0,
             topics: [(TOPIC, vec![both])].into(),
         };

@@ -24,12 +24,12 @@ impl ProducerIds {
     pub(crate) async fn next(&self, node: &Shared) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.is_empty() {
-            let incarnation = node
-                .incarnation()
+            let broker_epoch = node
+                .broker_epoch()
                 .ok_or(ErrorCode::CoordinatorLoadInProgress)?;
             let request = ControllerRequest::AllocateProducerIds {
                 node: node.config.node_id,
-                incarnation,
+                broker_epoch,
             };
             *block = match node.submit(request, TIMEOUT_MS).await {
                 Ok(ControllerResponse::AllocateProducerIds(Ok(granted))) => {

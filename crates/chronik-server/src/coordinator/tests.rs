@@ -7,7 +7,7 @@ use chronik_controller::{ConfigResource, MetadataRecord, PartitionRegistration};
 use chronik_coordinator::{
     After, Answer, AppendFailed, CoordinatorShard, Decision, Now, Record, ReplayError, Ticket,
 };
-use chronik_types::{Incarnation, Instant, Offset, TopicName, Uuid};
+use chronik_types::{BrokerEpoch, Instant, Offset, TopicName, Uuid};
 
 use super::served_shard::News;
 use super::*;
@@ -226,7 +226,7 @@ async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_
         durable_end: Some(end),
         high_watermark: Offset::ZERO,
     };
-    let (life, epoch) = (Incarnation::new(2), LeaderEpoch::new(2));
-    held.on_copied(OTHER, life, epoch, &copied).unwrap();
+    let (broker_epoch, epoch) = (BrokerEpoch::new(2), LeaderEpoch::new(2));
+    held.on_copied(OTHER, broker_epoch, epoch, &copied).unwrap();
     assert_eq!(asked.await, Ok(Ok(6)));
 }

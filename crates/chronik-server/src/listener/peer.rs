@@ -16,7 +16,7 @@ use chronik_controller::codec::Reader;
 use chronik_io::net::{OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream};
 use chronik_io::{Rng, task};
 use chronik_raft::{Member, RaftNode};
-use chronik_types::{ClusterId, Incarnation};
+use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -306,16 +306,16 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         }
         Some(Key::Heartbeat) => {
             let mut reader = Reader::new(body);
-            let incarnation = reader.u64().map_err(|error| error.to_string())?;
+            let broker_epoch = reader.u64().map_err(|error| error.to_string())?;
             if !services.raft.leadership().borrow().is_local {
                 return Err("this node is not the controller".to_owned());
             }
             let now = services.replicas.replication().clock.now();
             let node = peer.member.node_id;
-            let incarnation = Incarnation::new(incarnation);
-            services.sessions.heard(node, incarnation, now);
+            let broker_epoch = BrokerEpoch::new(broker_epoch);
+            services.sessions.heard(node, broker_epoch, now);
             let image = services.raft.image().borrow().clone();
-            Ok(match membership::is_replaced(&image, node, incarnation) {
+            Ok(match membership::is_replaced(&image, node, broker_epoch) {
                 true => controller_client::REPLACED,
                 false => Bytes::new(),
             })

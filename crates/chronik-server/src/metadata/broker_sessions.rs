@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
-use chronik_types::{Incarnation, Instant, NodeId};
+use chronik_types::{BrokerEpoch, Instant, NodeId};
 use tokio::sync::Notify;
 
 /// A timer that is so late tells that this process did not run.
@@ -53,7 +53,7 @@ impl Table {
 
 #[derive(Clone, Copy)]
 struct Session {
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     heard: Instant,
     is_gone: bool,
 }
@@ -75,14 +75,14 @@ impl BrokerSessions {
     }
 
     /// A broker says that it is there.
-    pub(crate) fn heard(&self, node: NodeId, incarnation: Incarnation, now: Instant) {
+    pub(crate) fn heard(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         let mut table = self.lock();
         table.runs(self.silence_max, now);
         let before = table.sessions.get(&node);
         // A late word of an earlier life.
-        if before.is_none_or(|before| before.incarnation <= incarnation) {
+        if before.is_none_or(|before| before.broker_epoch <= broker_epoch) {
             let session = Session {
-                incarnation,
+                broker_epoch,
                 heard: now,
                 is_gone: false,
             };
@@ -106,11 +106,11 @@ impl BrokerSessions {
             // It may have reported here since, if this node has led before.
             let known = known
                 .get(&node)
-                .filter(|s| s.incarnation == broker.incarnation);
+                .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
             if now < heard + self.timeout / 2 {
                 let session = Session {
-                    incarnation: broker.incarnation,
+                    broker_epoch: broker.broker_epoch,
                     heard,
                     is_gone: false,
                 };
@@ -140,15 +140,15 @@ impl BrokerSessions {
         }
     }
 
-    /// A broker's process is gone: nobody listens where it did. `incarnation` is the life that did.
-    pub(crate) fn gone(&self, node: NodeId, incarnation: Incarnation, now: Instant) {
+    /// A broker's process is gone: nobody listens where it did. `broker_epoch` is the life that did.
+    pub(crate) fn gone(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         let mut table = self.lock();
         let session = table.sessions.entry(node).or_insert(Session {
-            incarnation,
+            broker_epoch,
             heard: now,
             is_gone: false,
         });
-        if session.incarnation == incarnation {
+        if session.broker_epoch == broker_epoch {
             session.is_gone = true;
             self.ended.notify_one();
         }
@@ -159,23 +159,23 @@ impl BrokerSessions {
         &self,
         image: &MetadataImage,
         now: Instant,
-    ) -> (Vec<(NodeId, Incarnation)>, Option<Instant>) {
+    ) -> (Vec<(NodeId, BrokerEpoch)>, Option<Instant>) {
         let mut table = self.lock();
         table.runs(self.silence_max, now);
         let (mut expired, mut next) = (Vec::new(), None::<Instant>);
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             let fresh = Session {
-                incarnation: broker.incarnation,
+                broker_epoch: broker.broker_epoch,
                 heard: now,
                 is_gone: false,
             };
             let session = table.sessions.entry(broker.node).or_insert(fresh);
-            if session.incarnation < broker.incarnation {
+            if session.broker_epoch < broker.broker_epoch {
                 *session = fresh;
             }
             let ends = session.heard + self.timeout;
             if session.is_gone || ends <= now {
-                expired.push((broker.node, broker.incarnation));
+                expired.push((broker.node, broker.broker_epoch));
             } else {
                 next = Some(next.map_or(ends, |next| next.min(ends)));
             }
@@ -197,7 +197,7 @@ mod tests {
     const ONE: NodeId = NodeId::new(1);
     const TWO: NodeId = NodeId::new(2);
     /// Of both brokers in [`two_brokers`].
-    const LIFE: Incarnation = Incarnation::new(2);
+    const BROKER_EPOCH: BrokerEpoch = BrokerEpoch::new(2);
 
     fn at(seconds: u64) -> Instant {
         Instant::from_nanos(seconds * 1_000_000_000)
@@ -212,20 +212,20 @@ mod tests {
         let (sessions, image) = (sessions(), two_brokers());
         assert_eq!(sessions.expired(&image, at(1)), (vec![], Some(at(10))));
         for second in [3, 5, 7, 9] {
-            sessions.heard(ONE, LIFE, at(second));
+            sessions.heard(ONE, BROKER_EPOCH, at(second));
         }
         assert_eq!(sessions.expired(&image, at(9)), (vec![], Some(at(10))));
         let (expired, next) = sessions.expired(&image, at(10));
-        assert_eq!((expired, next), (vec![(TWO, LIFE)], Some(at(18))));
+        assert_eq!((expired, next), (vec![(TWO, BROKER_EPOCH)], Some(at(18))));
     }
 
     #[test]
     fn who_is_gone_has_no_session_until_his_next_life() {
         let (sessions, image) = (sessions(), two_brokers());
-        sessions.gone(TWO, LIFE, at(1));
-        assert_eq!(sessions.expired(&image, at(1)).0, [(TWO, LIFE)]);
-        sessions.heard(TWO, LIFE.next(), at(2));
-        sessions.gone(TWO, LIFE, at(2));
+        sessions.gone(TWO, BROKER_EPOCH, at(1));
+        assert_eq!(sessions.expired(&image, at(1)).0, [(TWO, BROKER_EPOCH)]);
+        sessions.heard(TWO, BROKER_EPOCH.next(), at(2));
+        sessions.gone(TWO, BROKER_EPOCH, at(2));
         assert_eq!(sessions.expired(&image, at(2)).0, []);
     }
 
@@ -235,10 +235,14 @@ mod tests {
         sessions.begin(&image, Some((ONE, at(20))), at(22));
         assert_eq!(sessions.expired(&image, at(22)), (vec![], Some(at(29))));
         for second in [24, 26, 28] {
-            sessions.heard(TWO, LIFE, at(second));
+            sessions.heard(TWO, BROKER_EPOCH, at(second));
         }
         let expired = sessions.expired(&image, at(29)).0;
-        assert_eq!(expired, [(ONE, LIFE)], "the other has a whole session");
+        assert_eq!(
+            expired,
+            [(ONE, BROKER_EPOCH)],
+            "the other has a whole session"
+        );
         // A node that stood still heard nobody.
         sessions.begin(&image, Some((ONE, at(20))), at(60));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
@@ -248,7 +252,7 @@ mod tests {
     fn who_leads_again_remembers_what_it_heard_since() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.begin(&image, Some((ONE, at(20))), at(21));
-        sessions.heard(ONE, LIFE, at(23));
+        sessions.heard(ONE, BROKER_EPOCH, at(23));
         sessions.begin(&image, Some((ONE, at(20))), at(24));
         assert_eq!(sessions.expired(&image, at(24)), (vec![], Some(at(32))));
     }
@@ -259,7 +263,7 @@ mod tests {
         sessions.expired(&image, at(1));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
         // The first who looks may be a broker that reports, when the sessions have only just ended.
-        sessions.heard(ONE, LIFE, at(70));
+        sessions.heard(ONE, BROKER_EPOCH, at(70));
         assert_eq!(sessions.expired(&image, at(70)), (vec![], Some(at(79))));
     }
 
@@ -270,20 +274,20 @@ mod tests {
             let (heard, heartbeats) = (at(100), timeout / 3);
             for tenths in 0..20 {
                 let sessions = BrokerSessions::new(timeout, heartbeats);
-                sessions.heard(TWO, LIFE, heard);
+                sessions.heard(TWO, BROKER_EPOCH, heard);
                 // The other was about to report again.
                 let paused = heard + heartbeats;
-                sessions.heard(ONE, LIFE, paused);
+                sessions.heard(ONE, BROKER_EPOCH, paused);
                 let (expired, _) = sessions.expired(&image, paused + timeout * tenths / 10);
                 assert_eq!(expired, [], "{tenths} tenths of {timeout:?}");
             }
             let sessions = BrokerSessions::new(timeout, heartbeats);
-            sessions.heard(TWO, LIFE, heard);
+            sessions.heard(TWO, BROKER_EPOCH, heard);
             for n in 1..=4 {
-                sessions.heard(ONE, LIFE, heard + heartbeats * n);
+                sessions.heard(ONE, BROKER_EPOCH, heard + heartbeats * n);
             }
             let (expired, _) = sessions.expired(&image, heard + heartbeats * 4);
-            assert_eq!(expired, [(TWO, LIFE)], "{timeout:?}");
+            assert_eq!(expired, [(TWO, BROKER_EPOCH)], "{timeout:?}");
         }
     }
 
@@ -293,8 +297,8 @@ mod tests {
         sessions.expired(&image, at(1));
         // A decision takes its time.
         for second in [3, 5, 7, 9, 11, 13] {
-            sessions.heard(ONE, LIFE, at(second));
+            sessions.heard(ONE, BROKER_EPOCH, at(second));
         }
-        assert_eq!(sessions.expired(&image, at(13)).0, [(TWO, LIFE)]);
+        assert_eq!(sessions.expired(&image, at(13)).0, [(TWO, BROKER_EPOCH)]);
     }
 }

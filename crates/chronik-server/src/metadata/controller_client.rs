@@ -15,7 +15,7 @@ use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{ControllerRequest, ControllerResponse};
 use chronik_raft::{Leadership, RaftNode};
-use chronik_types::{Incarnation, Instant, LogIndex, NodeId};
+use chronik_types::{BrokerEpoch, Instant, LogIndex, NodeId};
 use tokio::sync::watch;
 
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -150,20 +150,20 @@ impl ControllerClient {
 
 impl ControllerClient {
     /// Tells the controller that this broker is there. Whether it has heard it.
-    pub(crate) async fn heartbeat(&self, incarnation: Incarnation, now: Instant) -> Heard {
+    pub(crate) async fn heartbeat(&self, broker_epoch: BrokerEpoch, now: Instant) -> Heard {
         let leadership = *self.raft.leadership().borrow();
         let Some(leader) = leadership.leader.map(|member| member.node_id) else {
             return Heard::No;
         };
         if leadership.is_local {
             let me = self.raft.member().node_id;
-            self.sessions.heard(me, incarnation, now);
+            self.sessions.heard(me, broker_epoch, now);
             return Heard::Yes;
         }
         let Some(address) = self.address_of(leader) else {
             return Heard::No;
         };
-        let body = Bytes::copy_from_slice(&incarnation.get().to_be_bytes());
+        let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
         let (class, key) = (Class::Control, Key::Heartbeat);
         let call = self.peers.call(leader, &address, class, key, body);
         match tokio::time::timeout(HEARTBEAT_MAX, call).await {

@@ -24,7 +24,7 @@ use chronik_controller::{
 };
 use chronik_io::{Clock, Env, Rng, task};
 use chronik_raft::{Leadership, ProposeError, RaftNode};
-use chronik_types::{Incarnation, Instant, LogIndex, NodeId};
+use chronik_types::{BrokerEpoch, Instant, LogIndex, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -102,7 +102,7 @@ impl Random for Entropy {
 
 /// The newest AlterPartition of each broker.
 #[derive(Default)]
-struct Attempts(BTreeMap<NodeId, (Incarnation, u64)>);
+struct Attempts(BTreeMap<NodeId, (BrokerEpoch, u64)>);
 
 impl Attempts {
     /// Whether a later proposal of the same leader has been decided already.
@@ -110,7 +110,7 @@ impl Attempts {
         let ControllerRequest::AlterPartition(request) = request else {
             return false;
         };
-        let this = (request.incarnation, request.attempt);
+        let this = (request.broker_epoch, request.attempt);
         let newest = self.0.entry(request.node).or_insert(this);
         let is_overtaken = this < *newest;
         *newest = this.max(*newest);
@@ -196,17 +196,17 @@ impl Runtime {
         queued: &mut VecDeque<Submission>,
     ) -> (Vec<Fencing>, Option<Instant>) {
         let (expired, next_look) = self.sessions.expired(image, self.clock.now());
-        let fenced = expired.into_iter().map(|(node, incarnation)| {
+        let fenced = expired.into_iter().map(|(node, broker_epoch)| {
             let (reply, answer) = oneshot::channel();
             let request = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
                 node,
-                incarnation,
+                broker_epoch,
                 status: WantedStatus::Fenced,
             });
             queued.push_front(Submission { request, reply });
             Fencing {
                 node,
-                incarnation,
+                broker_epoch,
                 answer,
             }
         });
@@ -240,7 +240,7 @@ impl Runtime {
             && of.status == WantedStatus::Unfenced
         {
             self.sessions
-                .heard(of.node, of.incarnation, self.clock.now());
+                .heard(of.node, of.broker_epoch, self.clock.now());
         }
     }
 
@@ -325,7 +325,7 @@ type Reply = oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerEr
 /// A broker that this task has asked itself to fence.
 struct Fencing {
     node: NodeId,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     answer: oneshot::Receiver<Result<(LogIndex, ControllerResponse), ControllerError>>,
 }
 
@@ -334,9 +334,9 @@ impl Fencing {
     fn tell(mut self) {
         if let Ok(Ok(_)) = self.answer.try_recv() {
             let Self {
-                node, incarnation, ..
+                node, broker_epoch, ..
             } = self;
-            tracing::warn!(event = "broker_fenced", %node, %incarnation, "a broker is gone or silent: others take over");
+            tracing::warn!(event = "broker_fenced", %node, incarnation = %broker_epoch, "a broker is gone or silent: others take over");
         }
     }
 }
@@ -371,7 +371,7 @@ mod tests {
     use chronik_io::fs::RealDisk;
     use chronik_io::{Clock, Exit};
     use chronik_raft::{Address, Member, NoTransport, RaftOptions};
-    use chronik_types::{ClusterId, DirectoryId, Durability, Incarnation, Uuid};
+    use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Durability, Uuid};
 
     use super::*;
 
@@ -382,10 +382,10 @@ mod tests {
         submit(queue, request).await.expect("it leads").1
     }
 
-    fn status(incarnation: Incarnation, status: WantedStatus) -> ControllerRequest {
+    fn status(broker_epoch: BrokerEpoch, status: WantedStatus) -> ControllerRequest {
         ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
             node: NODE,
-            incarnation,
+            broker_epoch,
             status,
         })
     }
@@ -438,7 +438,7 @@ mod tests {
             incarnation_id: ID,
             directory_id: member.directory_id,
             directory_state: DirectoryState::Clean,
-            previous_incarnation: None,
+            previous_broker_epoch: None,
             unsynced: Vec::new(),
             damaged: vec![],
             listeners: vec![],
@@ -446,16 +446,16 @@ mod tests {
             features: vec![],
         };
         let registered = ask(&queue, ControllerRequest::RegisterBroker(register)).await;
-        let ControllerResponse::RegisterBroker(Ok(life)) = registered else {
+        let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = registered else {
             panic!("another answer: {registered:?}")
         };
-        ask(&queue, status(life, WantedStatus::Unfenced)).await;
+        ask(&queue, status(broker_epoch, WantedStatus::Unfenced)).await;
         let mut image = raft.image();
-        sessions.gone(NODE, life, env.clock.now());
+        sessions.gone(NODE, broker_epoch, env.clock.now());
         let fenced = image.wait_for(|image| !image.is_active(NODE));
         drop(fenced.await.unwrap());
 
-        ask(&queue, status(life, WantedStatus::Unfenced)).await;
+        ask(&queue, status(broker_epoch, WantedStatus::Unfenced)).await;
         // It changes nothing, and comes after whatever the task decides by itself.
         ask(&queue, form).await;
         assert!(image.borrow().is_active(NODE));

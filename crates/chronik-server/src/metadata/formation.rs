@@ -31,7 +31,7 @@ use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
 use chronik_io::Env;
 use chronik_raft::{Address, Member, QuorumState, RaftNode, TransportFuture};
-use chronik_types::{ClusterId, DirectoryId, Incarnation, Instant, NodeId, Uuid};
+use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Instant, NodeId, Uuid};
 use tokio::sync::watch;
 
 use crate::metadata::broker_sessions::PAUSE;
@@ -86,7 +86,7 @@ pub(crate) struct Part {
     /// Whether the directory holds any partition.
     pub(crate) has_partitions: bool,
     /// In which life this process is registered as a broker, once it is.
-    pub(crate) life: watch::Receiver<Option<Incarnation>>,
+    pub(crate) broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// For how long another process may have this node's place.
     pub(crate) duplicate_max: Duration,
 }
@@ -109,7 +109,7 @@ pub(crate) struct Formation {
     /// Whether the directory held partitions when this process began.
     has_partitions: bool,
     /// In which life this process is registered as a broker, once it is.
-    life: watch::Receiver<Option<Incarnation>>,
+    broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// For how long another process may have this node's place.
     duplicate_max: Duration,
     /// Whether it writes, or has written, the first entry of a cluster that it chose.
@@ -150,7 +150,7 @@ impl Formation {
             with_majority: part.with_majority,
             address: part.address,
             has_partitions: part.has_partitions,
-            life: part.life,
+            broker_epoch: part.broker_epoch,
             duplicate_max: part.duplicate_max,
             has_begun: Arc::default(),
         }
@@ -434,7 +434,7 @@ impl Formation {
         let join = Join {
             member: self.raft.member(),
             address: self.address.clone(),
-            life: *self.life.borrow(),
+            broker_epoch: *self.broker_epoch.borrow(),
             is_forwarded: false,
         };
         let asked = self.call(voter, Key::Join, join.encode());

@@ -20,7 +20,7 @@ use chronik_io::Clock;
 use chronik_raft::{
     Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
 };
-use chronik_types::{DirectoryId, Incarnation, Instant, NodeId};
+use chronik_types::{BrokerEpoch, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 
 use crate::metadata::controller_client::REPLACED;
@@ -44,7 +44,7 @@ pub(crate) struct Join {
     /// Where it listens for other nodes.
     pub(crate) address: String,
     /// The life in which its process is registered, if it is.
-    pub(crate) life: Option<Incarnation>,
+    pub(crate) broker_epoch: Option<BrokerEpoch>,
     /// Whether another node has handed it on already.
     pub(crate) is_forwarded: bool,
 }
@@ -54,7 +54,9 @@ impl Join {
         let mut w = Writer::default();
         write_member(&mut w, &self.member);
         w.str(&self.address);
-        w.option(self.life, |w, life| w.u64(life.get()));
+        w.option(self.broker_epoch, |w, broker_epoch| {
+            w.u64(broker_epoch.get())
+        });
         w.bool(self.is_forwarded);
         w.bytes.into()
     }
@@ -64,7 +66,7 @@ impl Join {
         let join = Self {
             member: read_member(&mut r)?,
             address: r.str()?,
-            life: r.option(|r| Ok(Incarnation::new(r.u64()?)))?,
+            broker_epoch: r.option(|r| Ok(BrokerEpoch::new(r.u64()?)))?,
             is_forwarded: r.bool()?,
         };
         r.end()?;
@@ -115,17 +117,17 @@ pub(crate) async fn answer_join(
     let leadership = quorum.leadership;
     let leader = leadership.leader.filter(|_| quorum.is_led(UNHEARD_MAX));
     let image = Arc::clone(&raft.image().borrow());
-    let is_over = |life| is_replaced(&image, join.member.node_id, life);
+    let is_over = |broker_epoch| is_replaced(&image, join.member.node_id, broker_epoch);
     let is_member = quorum.members.iter().any(|m| m.member == join.member);
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
         // Voters that have moved together have no leader until their votes reach each other.
-        if is_member && !join.life.is_some_and(is_over) {
+        if is_member && !join.broker_epoch.is_some_and(is_over) {
             peers.note_address(join.member, join.address);
         }
         return Err("nobody leads the metadata log: a majority of the voters is needed".to_owned());
     };
     if leadership.is_local {
-        if join.life.is_some_and(is_over) {
+        if join.broker_epoch.is_some_and(is_over) {
             return Ok(Joined::Replaced.encode());
         }
         if let Some(why) = is_taken(&image, &join.member) {
@@ -158,9 +160,9 @@ pub(crate) async fn answer_join(
 }
 
 /// Whether another process has registered as a broker's node since this life of it began.
-pub(crate) fn is_replaced(image: &MetadataImage, node: NodeId, life: Incarnation) -> bool {
+pub(crate) fn is_replaced(image: &MetadataImage, node: NodeId, broker_epoch: BrokerEpoch) -> bool {
     let registered = image.broker(node);
-    registered.is_some_and(|broker| broker.incarnation > life)
+    registered.is_some_and(|broker| broker.broker_epoch > broker_epoch)
 }
 
 /// Why a node's id is not free for a directory: another one runs under it, as far as is known.
@@ -401,7 +403,9 @@ mod tests {
     #[test]
     fn a_process_is_replaced_once_its_node_has_registered_again() {
         let image = two_brokers();
-        let of = |node, life| is_replaced(&image, NodeId::new(node), Incarnation::new(life));
+        let of = |node, broker_epoch| {
+            is_replaced(&image, NodeId::new(node), BrokerEpoch::new(broker_epoch))
+        };
         assert!(of(1, 1));
         assert!(!of(1, 2), "that is its own life");
         assert!(!of(3, 1), "nobody has");

@@ -59,7 +59,7 @@ pub(super) async fn recover(
 
 /// Logs whose newest records were in memory alone, where the node did not stop cleanly.
 pub(super) fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::Key> {
-    if report.closed_in.is_some() {
+    if report.closed_with_broker_epoch.is_some() {
         return Vec::new();
     }
     let all = logs.all().into_iter();

@@ -57,7 +57,7 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         incarnation_id: shared.env.rng.uuid(),
         directory_id: shared.data_dir.directory_id,
         directory_state: DirectoryState::Intact,
-        previous_incarnation: None,
+        previous_broker_epoch: None,
         damaged: Vec::new(),
         unsynced: Vec::new(),
         listeners: Vec::new(),
@@ -70,11 +70,16 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
     };
 
     // As if it had yet to be unfenced.
-    let life = tokio::spawn(lifecycle::run(shared));
+    let broker_epoch = tokio::spawn(lifecycle::run(shared));
     let code = tokio::time::timeout(DEADLINE, ended.recv()).await;
     assert_eq!(code.unwrap(), Some(ExitCode::Replaced));
-    life.abort();
-    let registered = node.raft.image().borrow().broker(me).map(|b| b.incarnation);
+    broker_epoch.abort();
+    let registered = node
+        .raft
+        .image()
+        .borrow()
+        .broker(me)
+        .map(|b| b.broker_epoch);
     assert_eq!(registered, Some(heir));
     node.shutdown().await;
 }
@@ -95,7 +100,7 @@ async fn a_node_that_is_fenced_tells_so_of_itself() {
     assert_eq!(are_fenced(), [false]);
     let fence = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
         node: shared.config.node_id,
-        incarnation: shared.incarnation().unwrap(),
+        broker_epoch: shared.broker_epoch().unwrap(),
         status: WantedStatus::Fenced,
     });
     let (index, _) = shared.controller.submit(fence).await.unwrap();

@@ -22,7 +22,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
 use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
-use chronik_types::{Incarnation, NodeId, Offset, PartitionId, TopicId, Uuid};
+use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
 
 use crate::replica::partition::{Partition, PartitionError};
 use crate::replica::replication::fetcher::Fetchers;
@@ -98,9 +98,9 @@ impl ReplicaManager {
     }
 
     /// This process's life, once the metadata has it.
-    pub(crate) fn life(&self, image: &MetadataImage) -> Option<Incarnation> {
+    pub(crate) fn broker_epoch(&self, image: &MetadataImage) -> Option<BrokerEpoch> {
         let registered = image.broker(self.node)?;
-        (registered.incarnation_id == self.incarnation_id).then_some(registered.incarnation)
+        (registered.incarnation_id == self.incarnation_id).then_some(registered.broker_epoch)
     }
 
     /// Nothing is copied from other nodes any more.
@@ -164,14 +164,16 @@ impl ReplicaManager {
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
         // Durably gone before a topic of the same name takes the directory.
         self.delete_logs(gone).await;
-        let life = self.life(image);
-        let was_registered = self.is_registered.swap(life.is_some(), Ordering::AcqRel);
+        let broker_epoch = self.broker_epoch(image);
+        let was_registered = self
+            .is_registered
+            .swap(broker_epoch.is_some(), Ordering::AcqRel);
         if !delta.brokers.is_empty() {
             self.replication.set_brokers(image, was_registered);
         }
         let mut changed: Vec<(&TopicImage, PartitionId)> = Vec::new();
-        let is_first_of_life = life.is_some() && !was_registered;
-        if is_first_of_life {
+        let is_first_of_broker_epoch = broker_epoch.is_some() && !was_registered;
+        if is_first_of_broker_epoch {
             self.delete_strays(image).await;
             for topic in image.topics() {
                 changed.extend(topic.partitions().map(|(partition, _)| (topic, partition)));
@@ -185,18 +187,19 @@ impl ReplicaManager {
                 }
             }
         }
-        if life.is_some() {
+        if broker_epoch.is_some() {
             self.give_up_moved(&changed, was_registered).await;
         }
         for (topic, partition) in changed {
-            self.apply_partition(image, topic, partition, life).await;
+            self.apply_partition(image, topic, partition, broker_epoch)
+                .await;
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {
                 partition.look_at_followers();
             }
         }
-        if is_first_of_life {
+        if is_first_of_broker_epoch {
             // A log may have its class from a configuration that is gone, and so in no delta.
             return self.apply_configs(image).await;
         }

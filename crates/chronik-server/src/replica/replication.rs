@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
-use chronik_types::{Incarnation, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicName};
 
 pub(crate) use deadlines::Deadlines;
 pub(crate) use dirty_set::Marks;
@@ -41,7 +41,7 @@ use crate::resources::disk_space::DiskSpace;
 pub(crate) type Key = (TopicId, PartitionId);
 
 /// Brokers that serve, each in its present life.
-pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, Incarnation>>;
+pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, BrokerEpoch>>;
 
 /// What all partitions of a node share for their replication.
 pub(crate) struct Replication {
@@ -103,11 +103,11 @@ impl Replication {
     /// the metadata tells of the time before this process was a broker may be long ago.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
-        let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, Incarnation>| {
+        let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {
             *of.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(brokers);
         };
-        let life = |broker: &BrokerRegistration| (broker.node, broker.incarnation);
-        let live: BTreeMap<_, _> = active().map(life).collect();
+        let broker_epoch = |broker: &BrokerRegistration| (broker.node, broker.broker_epoch);
+        let live: BTreeMap<_, _> = active().map(broker_epoch).collect();
         if was_broker {
             let before = self.all_live_brokers();
             let mut left = self.left.write().unwrap_or_else(PoisonError::into_inner);
@@ -115,7 +115,7 @@ impl Replication {
         }
         set(&self.live, live);
         let with_room = active().filter(|broker| !broker.disk_full);
-        set(&self.with_room, with_room.map(life).collect());
+        set(&self.with_room, with_room.map(broker_epoch).collect());
     }
 
     /// Whether clients are still told of a broker that does not serve any more.

@@ -11,7 +11,7 @@ use chronik_controller::{
     AlterPartition, AlterPartitionItem, ControllerRequest, ControllerResponse,
     PartitionRegistration,
 };
-use chronik_types::{ErrorCode, Incarnation, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, TopicId};
 
 use crate::broker::Shared;
 use crate::metadata::controller_error::ControllerError;
@@ -25,8 +25,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn run(node: Arc<Shared>) {
     for attempt in 0.. {
         let proposals = node.replicas.replication().proposals.take().await;
-        let answers = match node.incarnation() {
-            Some(incarnation) => propose(&node, incarnation, attempt, &proposals).await,
+        let answers = match node.broker_epoch() {
+            Some(broker_epoch) => propose(&node, broker_epoch, attempt, &proposals).await,
             None => Err(ErrorCode::StaleBrokerEpoch),
         };
         for (key, proposal) in &proposals {
@@ -50,7 +50,7 @@ type Answers = BTreeMap<Key, Result<PartitionRegistration, ErrorCode>>;
 
 async fn propose(
     node: &Shared,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     attempt: u64,
     proposals: &Waiting,
 ) -> Result<Answers, ErrorCode> {
@@ -65,7 +65,7 @@ async fn propose(
     }
     let request = ControllerRequest::AlterPartition(AlterPartition {
         node: node.config.node_id,
-        incarnation,
+        broker_epoch,
         attempt,
         topics,
     });

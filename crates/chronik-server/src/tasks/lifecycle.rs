@@ -22,7 +22,7 @@ use chronik_controller::{
     Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus, WantedStatus,
 };
 use chronik_raft::RaftNode;
-use chronik_types::{ClusterId, ErrorCode, Incarnation, LogIndex, NodeId};
+use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
 
 use crate::broker::Shared;
 use crate::metadata::broker_sessions::PAUSE;
@@ -71,7 +71,7 @@ pub(crate) async fn run(node: Arc<Shared>) {
         );
         duplicate.note(is_duplicate).await;
         match tried {
-            Ok(incarnation) => return stay(&node, incarnation).await,
+            Ok(broker_epoch) => return stay(&node, broker_epoch).await,
             // The controller knows another life of this broker, or none.
             Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
@@ -108,39 +108,39 @@ async fn tell_first_steps(node: &Shared) {
     tracing::info!(event = "leader_known", %leader, "the metadata log has a leader");
 }
 
-async fn attempt(node: &Shared) -> Result<Incarnation, Failed> {
-    let incarnation = match node.incarnation() {
-        Some(incarnation) => incarnation,
+async fn attempt(node: &Shared) -> Result<BrokerEpoch, Failed> {
+    let broker_epoch = match node.broker_epoch() {
+        Some(broker_epoch) => broker_epoch,
         None => begin(node).await?,
     };
     if let Some(news) = disk_news(node, &node.image()) {
-        set_status(node, incarnation, news).await?;
+        set_status(node, broker_epoch, news).await?;
     }
-    set_status(node, incarnation, WantedStatus::Unfenced).await?;
+    set_status(node, broker_epoch, WantedStatus::Unfenced).await?;
     share_min_isr(node).await?;
     node.health.enter(Stage::Ready);
-    Ok(incarnation)
+    Ok(broker_epoch)
 }
 
 /// Registers, and waits until this node knows of it.
-async fn begin(node: &Shared) -> Result<Incarnation, Failed> {
+async fn begin(node: &Shared) -> Result<BrokerEpoch, Failed> {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
     form(node, cluster_id).await?;
     node.health.enter(Stage::Registering);
-    let (index, incarnation) = register(node, cluster_id).await?;
-    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %incarnation, index = %index, "broker registered");
+    let (index, broker_epoch) = register(node, cluster_id).await?;
+    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered");
     // At once: the metadata log does not come any more if another process replaces this one now.
-    node.incarnation.send_replace(Some(incarnation));
+    node.broker_epoch.send_replace(Some(broker_epoch));
     node.health.enter(Stage::CatchingUp);
     node.published(index).await;
-    Ok(incarnation)
+    Ok(broker_epoch)
 }
 
 /// Says that the broker is there, and unfences it when it was fenced for a silence. Whoever has been
 /// replaced ends: two processes must not be one broker. While the disk hangs nothing is said, so that
 /// others take over what cannot be written here; that it is full is said.
-async fn stay(node: &Shared, incarnation: Incarnation) {
+async fn stay(node: &Shared, broker_epoch: BrokerEpoch) {
     let (clock, me) = (&node.env.clock, node.config.node_id);
     let interval = node.config.broker_heartbeat_interval;
     let hung_after = node.config.broker_session_timeout / 2;
@@ -150,7 +150,7 @@ async fn stay(node: &Shared, incarnation: Incarnation) {
         let image = Arc::clone(&images.borrow_and_update());
         let Some(ours) = image
             .broker(me)
-            .filter(|ours| ours.incarnation == incarnation)
+            .filter(|ours| ours.broker_epoch == broker_epoch)
         else {
             end_as_replaced(&node.env.exit).await;
         };
@@ -169,14 +169,14 @@ async fn stay(node: &Shared, incarnation: Incarnation) {
                 event = "was_fenced",
                 "the cluster had not heard of this broker for too long"
             );
-            let unfenced = set_status(node, incarnation, WantedStatus::Unfenced);
+            let unfenced = set_status(node, broker_epoch, WantedStatus::Unfenced);
             if !matches!(tokio::time::timeout(RETRY_MAX, unfenced).await, Ok(Ok(()))) {
                 tokio::time::sleep(RETRY_MIN).await;
             }
         }
         if let Some(news) = disk_news(node, &image).filter(|_| !is_hung) {
             // If it comes to nothing, the image says so, and it is tried again with the next heartbeat.
-            let told = set_status(node, incarnation, news);
+            let told = set_status(node, broker_epoch, news);
             let _ = tokio::time::timeout(RETRY_MAX, told).await;
         }
         let due = next;
@@ -198,7 +198,7 @@ async fn stay(node: &Shared, incarnation: Incarnation) {
             None => {
                 let heard = match is_hung {
                     true => Heard::Yes,
-                    false => node.controller.heartbeat(incarnation, clock.now()).await,
+                    false => node.controller.heartbeat(broker_epoch, clock.now()).await,
                 };
                 next = clock.now()
                     + match heard {
@@ -240,11 +240,11 @@ pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
         .filter(|broker| broker.is_active() && broker.node != me)
         .map(|broker| broker.node)
         .collect();
-    let Some(incarnation) = node.incarnation().filter(|_| !others.is_empty()) else {
+    let Some(broker_epoch) = node.broker_epoch().filter(|_| !others.is_empty()) else {
         return;
     };
     let left = async {
-        if let Err(failed) = set_status(node, incarnation, WantedStatus::ShuttingDown).await {
+        if let Err(failed) = set_status(node, broker_epoch, WantedStatus::ShuttingDown).await {
             tracing::warn!(
                 event = "not_handed_over",
                 "partitions are not handed over: {failed}"
@@ -265,7 +265,7 @@ pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
     let left = async {
         left.await;
         // Nobody need wait for the end of its session.
-        if let Err(failed) = set_status(node, incarnation, WantedStatus::Fenced).await {
+        if let Err(failed) = set_status(node, broker_epoch, WantedStatus::Fenced).await {
             tracing::debug!(
                 event = "not_signed_off",
                 "the cluster learns later that this node is gone: {failed}"
@@ -282,12 +282,12 @@ pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
 
 async fn set_status(
     node: &Shared,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     status: WantedStatus,
 ) -> Result<(), Failed> {
     let request = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
         node: node.config.node_id,
-        incarnation,
+        broker_epoch,
         status,
     });
     let (index, response) = submit(node, request).await?;
@@ -395,7 +395,7 @@ async fn share_min_isr(node: &Shared) -> Result<(), Failed> {
     Ok(())
 }
 
-async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, Incarnation), Failed> {
+async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, BrokerEpoch), Failed> {
     let clients = node.advertised.iter().map(|e| (e.name.as_str(), e));
     let nodes = node.internal.iter().map(|e| (peer::LISTENER, e));
     let request = ControllerRequest::RegisterBroker(RegisterBroker {
@@ -403,11 +403,11 @@ async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, Inc
         cluster_id,
         incarnation_id: node.replicas.incarnation_id(),
         directory_id: node.data_dir.directory_id,
-        directory_state: match node.previous_incarnation {
+        directory_state: match node.previous_broker_epoch {
             Some(_) => DirectoryState::Clean,
             None => DirectoryState::Intact,
         },
-        previous_incarnation: node.previous_incarnation,
+        previous_broker_epoch: node.previous_broker_epoch,
         damaged: node.damaged.clone(),
         unsynced: node.unsynced.clone(),
         listeners: clients
@@ -425,7 +425,7 @@ async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, Inc
     node.asked_to_register.store(true, Ordering::Relaxed);
     let (index, response) = submit(node, request).await?;
     match response {
-        ControllerResponse::RegisterBroker(Ok(incarnation)) => Ok((index, incarnation)),
+        ControllerResponse::RegisterBroker(Ok(broker_epoch)) => Ok((index, broker_epoch)),
         ControllerResponse::RegisterBroker(Err(error)) => Err(Failed::Answer(error)),
         _ => unreachable!("the controller answers what was asked"),
     }

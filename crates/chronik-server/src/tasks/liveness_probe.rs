@@ -33,9 +33,9 @@ pub(crate) async fn probe_suspects(node: Arc<Shared>, sessions: Arc<BrokerSessio
 }
 
 async fn probe(node: &Shared, sessions: &BrokerSessions, suspect: NodeId) {
-    let incarnation = node.image().broker(suspect).map(|b| b.incarnation);
+    let broker_epoch = node.image().broker(suspect).map(|b| b.broker_epoch);
     let address = node.peers.address(suspect);
-    let (Some(incarnation), Some(address)) = (incarnation, address) else {
+    let (Some(broker_epoch), Some(address)) = (broker_epoch, address) else {
         return;
     };
     let mut refused = 0;
@@ -55,8 +55,8 @@ async fn probe(node: &Shared, sessions: &BrokerSessions, suspect: NodeId) {
     if refused < REFUSED {
         return;
     }
-    tracing::info!(event = "broker_gone", node = %suspect, %incarnation, "nobody listens where a broker did");
-    sessions.gone(suspect, incarnation, node.env.clock.now());
+    tracing::info!(event = "broker_gone", node = %suspect, incarnation = %broker_epoch, "nobody listens where a broker did");
+    sessions.gone(suspect, broker_epoch, node.env.clock.now());
 }
 
 fn is_refusal(error: &std::io::Error) -> bool {

@@ -66,15 +66,15 @@ fn another_directory_with_a_live_session_is_a_duplicate() {
 }
 
 #[test]
-fn an_incarnation_is_the_index_of_its_registration() {
+fn a_broker_epoch_is_the_index_of_its_registration() {
     let mut world = World::new();
     let response = world.register(1, DirectoryState::Clean);
     let index = world.log.len() as u64 - 1;
     assert_eq!(
         response,
-        ControllerResponse::RegisterBroker(Ok(Incarnation::new(index)))
+        ControllerResponse::RegisterBroker(Ok(BrokerEpoch::new(index)))
     );
-    assert_eq!(world.incarnation(1), Incarnation::new(index));
+    assert_eq!(world.broker_epoch(1), BrokerEpoch::new(index));
     // The same process again: the same life, and nothing to write.
     world.lives -= 1;
     assert_eq!(world.register(1, DirectoryState::Clean), response);
@@ -86,7 +86,7 @@ fn a_request_of_an_earlier_life_is_stale() {
     let mut world = World::with_brokers(&[1]);
     let response = world.submit(ControllerRequest::AllocateProducerIds {
         node: node(1),
-        incarnation: Incarnation::new(0),
+        broker_epoch: BrokerEpoch::new(0),
     });
     assert!(
         matches!(response, ControllerResponse::AllocateProducerIds(Err(error))

@@ -69,7 +69,7 @@ impl World {
                 let request = AlterPartition {
                     attempt: 0,
                     node: leader,
-                    incarnation: self.incarnation(leader.get()),
+                    broker_epoch: self.broker_epoch(leader.get()),
                     topics: [(topic.id, vec![item])].into(),
                 };
                 self.submit(ControllerRequest::AlterPartition(request));
@@ -258,7 +258,7 @@ fn a_leader_with_a_damaged_log_leads_again_only_once_it_is_in_sync_again() {
     let request = AlterPartition {
         attempt: 0,
         node: node(1),
-        incarnation: world.incarnation(1),
+        broker_epoch: world.broker_epoch(1),
         topics: [(world.topic_id("a"), vec![item])].into(),
     };
     world.submit(ControllerRequest::AlterPartition(request));
@@ -412,9 +412,9 @@ fn restart_without_the_second(class: &str, is_copy: bool) -> String {
     let mut out = world.partitions("a");
     world.register(1, DirectoryState::Clean);
     world.status(1, WantedStatus::Unfenced);
-    let last = world.incarnation(3).get();
-    let closed_in = Incarnation::new(last - u64::from(is_copy));
-    world.register_after(3, 3, DirectoryState::Clean, Some(closed_in));
+    let last = world.broker_epoch(3).get();
+    let closed_with_broker_epoch = BrokerEpoch::new(last - u64::from(is_copy));
+    world.register_after(3, 3, DirectoryState::Clean, Some(closed_with_broker_epoch));
     world.status(3, WantedStatus::Unfenced);
     out += &world.partitions("a");
     out
@@ -547,7 +547,7 @@ fn a_leader_that_has_not_heard_that_more_are_needed_gets_no_smaller_isr() {
     let request = AlterPartition {
         attempt: 0,
         node: node(1),
-        incarnation: world.incarnation(1),
+        broker_epoch: world.broker_epoch(1),
         topics: [(topic.id, vec![item])].into(),
     };
     let response = world.submit(ControllerRequest::AlterPartition(request));

@@ -38,7 +38,7 @@ struct Model {
     next_record: u32,
     committed: BTreeMap<Key, Vec<u32>>,
     /// Who leads in each epoch: one process.
-    leaders: BTreeMap<(Key, LeaderEpoch), (NodeId, Incarnation)>,
+    leaders: BTreeMap<(Key, LeaderEpoch), (NodeId, BrokerEpoch)>,
 }
 
 fn common_prefix(a: &[u32], b: &[u32]) -> usize {
@@ -203,13 +203,13 @@ impl Model {
                 partition_epoch: state.partition_epoch,
                 isr,
             };
-            let incarnation = self.world.image.broker(leader).expect("leads").incarnation;
+            let broker_epoch = self.world.image.broker(leader).expect("leads").broker_epoch;
             let response = self
                 .world
                 .submit(ControllerRequest::AlterPartition(AlterPartition {
                     attempt: 0,
                     node: leader,
-                    incarnation,
+                    broker_epoch,
                     topics: [(key.0, vec![item])].into(),
                 }));
             let ControllerResponse::AlterPartition(Ok(results)) = response else {
@@ -429,10 +429,15 @@ impl Model {
             );
         }
         let Some(leader) = state.leader else { return };
-        let incarnation = self.world.image.broker(leader).expect("active").incarnation;
+        let broker_epoch = self
+            .world
+            .image
+            .broker(leader)
+            .expect("active")
+            .broker_epoch;
         let epoch = (key, state.leader_epoch);
-        if let Some(known) = self.leaders.insert(epoch, (leader, incarnation)) {
-            assert_eq!(known, (leader, incarnation), "I3: {what}");
+        if let Some(known) = self.leaders.insert(epoch, (leader, broker_epoch)) {
+            assert_eq!(known, (leader, broker_epoch), "I3: {what}");
             return;
         }
         let log = self.logs.get(&(key, leader)).cloned().unwrap_or_default();

@@ -50,7 +50,7 @@ impl World {
         let request = AlterPartition {
             attempt: 0,
             node: leader,
-            incarnation: self.incarnation(leader.get()),
+            broker_epoch: self.broker_epoch(leader.get()),
             topics: [(id, vec![item])].into(),
         };
         let response = self.submit(ControllerRequest::AlterPartition(request));

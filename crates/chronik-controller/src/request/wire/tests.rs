@@ -12,8 +12,8 @@ fn node() -> impl Strategy<Value = NodeId> {
     any::<i32>().prop_map(NodeId::new)
 }
 
-fn incarnation() -> impl Strategy<Value = Incarnation> {
-    any::<u64>().prop_map(Incarnation::new)
+fn broker_epoch() -> impl Strategy<Value = BrokerEpoch> {
+    any::<u64>().prop_map(BrokerEpoch::new)
 }
 
 fn partition() -> impl Strategy<Value = PartitionId> {
@@ -39,21 +39,21 @@ fn register_broker() -> impl Strategy<Value = RegisterBroker> {
     ]);
     (
         (node(), uuid(), uuid(), uuid(), state),
-        proptest::option::of(incarnation()),
+        proptest::option::of(broker_epoch()),
         [(); 2].map(|()| vec((topic_id(), partition()), 0..3)),
         vec(listener(), 0..3),
         any::<Option<String>>(),
         vec(feature(), 0..3),
     )
         .prop_map(
-            |(ids, previous_incarnation, [damaged, unsynced], listeners, rack, features)| {
+            |(ids, previous_broker_epoch, [damaged, unsynced], listeners, rack, features)| {
                 RegisterBroker {
                     node: ids.0,
                     cluster_id: ClusterId::new(ids.1),
                     incarnation_id: ids.2,
                     directory_id: DirectoryId::new(ids.3),
                     directory_state: ids.4,
-                    previous_incarnation,
+                    previous_broker_epoch,
                     damaged,
                     unsynced,
                     listeners,
@@ -72,9 +72,9 @@ fn update_broker_status() -> impl Strategy<Value = UpdateBrokerStatus> {
         WantedStatus::DiskFull,
         WantedStatus::DiskFreed,
     ]);
-    (node(), incarnation(), status).prop_map(|(node, incarnation, status)| UpdateBrokerStatus {
+    (node(), broker_epoch(), status).prop_map(|(node, broker_epoch, status)| UpdateBrokerStatus {
         node,
-        incarnation,
+        broker_epoch,
         status,
     })
 }
@@ -121,7 +121,7 @@ fn config_alteration() -> impl Strategy<Value = ConfigAlteration> {
 }
 
 fn alter_partition() -> impl Strategy<Value = AlterPartition> {
-    let isr = vec((node(), proptest::option::of(incarnation())), 0..4);
+    let isr = vec((node(), proptest::option::of(broker_epoch())), 0..4);
     let item = (partition(), any::<(i32, i32)>(), isr).prop_map(|(partition, epochs, isr)| {
         AlterPartitionItem {
             partition,
@@ -131,11 +131,11 @@ fn alter_partition() -> impl Strategy<Value = AlterPartition> {
         }
     });
     let topics = btree_map(topic_id(), vec(item, 0..3), 0..3);
-    (node(), incarnation(), any::<u64>(), topics).prop_map(
-        |(node, incarnation, attempt, topics)| AlterPartition {
+    (node(), broker_epoch(), any::<u64>(), topics).prop_map(
+        |(node, broker_epoch, attempt, topics)| AlterPartition {
             attempt,
             node,
-            incarnation,
+            broker_epoch,
             topics,
         },
     )
@@ -212,8 +212,8 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             })
             .prop_map(Request::IncrementalAlterConfigs)
             .boxed(),
-        RequestKind::AllocateProducerIds => (node(), incarnation())
-            .prop_map(|(node, incarnation)| Request::AllocateProducerIds { node, incarnation })
+        RequestKind::AllocateProducerIds => (node(), broker_epoch())
+            .prop_map(|(node, broker_epoch)| Request::AllocateProducerIds { node, broker_epoch })
             .boxed(),
         RequestKind::AlterPartition => alter_partition().prop_map(Request::AlterPartition).boxed(),
         RequestKind::ElectLeaders => elect_leaders().prop_map(Request::ElectLeaders).boxed(),

@@ -62,7 +62,7 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
     let nothing = || result(Just(()));
     match kind {
         RequestKind::CreateCluster => nothing().prop_map(Response::CreateCluster).boxed(),
-        RequestKind::RegisterBroker => result(any::<u64>().prop_map(Incarnation::new))
+        RequestKind::RegisterBroker => result(any::<u64>().prop_map(BrokerEpoch::new))
             .prop_map(Response::RegisterBroker)
             .boxed(),
         RequestKind::UpdateBrokerStatus => nothing().prop_map(Response::UpdateBrokerStatus).boxed(),

@@ -10,7 +10,7 @@ use chronik_log::{AppendAsLeader, LogConfig, LogManager, LogManagerOptions, Part
 use chronik_protocol::{BatchBuilder, Codec};
 use chronik_replication::Registration;
 use chronik_types::{
-    Durability, Incarnation, NodeId, PartitionEpoch, PartitionId, Timestamp, TopicId, TopicName,
+    BrokerEpoch, Durability, NodeId, PartitionEpoch, PartitionId, Timestamp, TopicId, TopicName,
     Uuid,
 };
 
@@ -100,7 +100,7 @@ impl Led {
         };
         let copied = led
             .partition
-            .on_copied(OTHER, Incarnation::new(1), EPOCH, &held);
+            .on_copied(OTHER, BrokerEpoch::new(1), EPOCH, &held);
         copied.unwrap();
         led
     }

@@ -50,7 +50,7 @@ async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
         with_majority,
         address: String::new(),
         has_partitions: false,
-        life: watch::channel(None).1,
+        broker_epoch: watch::channel(None).1,
         duplicate_max: Duration::MAX,
     };
     Formation::new(env, data_dir, raft, Arc::new(peers), part)

@@ -7,7 +7,7 @@ use chronik_protocol::generated as m;
 use chronik_protocol::{
     ApiKey, BatchBuilder, Codec, Limits, Request, Response, decode_response, encode_request,
 };
-use chronik_types::{DirectoryId, Incarnation, LogIndex, NodeId, PartitionId};
+use chronik_types::{BrokerEpoch, DirectoryId, LogIndex, NodeId, PartitionId};
 
 use super::*;
 use crate::api::{self, Answer, ConnectionInfo};
@@ -21,14 +21,14 @@ async fn submit(shared: &Shared, request: ControllerRequest) -> (LogIndex, Contr
     shared.controller.submit(request).await.unwrap()
 }
 
-async fn register_other(shared: &Shared) -> Incarnation {
+async fn register_other(shared: &Shared) -> BrokerEpoch {
     let register = ControllerRequest::RegisterBroker(RegisterBroker {
         node: OTHER,
         cluster_id: shared.cluster_id().unwrap(),
         incarnation_id: shared.env.rng.uuid(),
         directory_id: DirectoryId::new(shared.env.rng.uuid()),
         directory_state: DirectoryState::Intact,
-        previous_incarnation: None,
+        previous_broker_epoch: None,
         damaged: Vec::new(),
         unsynced: Vec::new(),
         listeners: Vec::new(),
@@ -36,16 +36,16 @@ async fn register_other(shared: &Shared) -> Incarnation {
         features: features::supported(),
     });
     let (_, answer) = submit(shared, register).await;
-    let ControllerResponse::RegisterBroker(Ok(life)) = answer else {
+    let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = answer else {
         panic!("another answer: {answer:?}")
     };
-    life
+    broker_epoch
 }
 
-async fn set_other(shared: &Shared, incarnation: Incarnation, status: WantedStatus) -> LogIndex {
+async fn set_other(shared: &Shared, broker_epoch: BrokerEpoch, status: WantedStatus) -> LogIndex {
     let update = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
         node: OTHER,
-        incarnation,
+        broker_epoch,
         status,
     });
     submit(shared, update).await.0
@@ -85,7 +85,7 @@ async fn ask<R: Request>(node: Arc<Shared>, version: i16, request: R) -> Vec<i16
 /// that does, and that names the new leader epoch.
 async fn serves_who_is_ahead<R: Request>(
     node: &Node,
-    other: Incarnation,
+    other: BrokerEpoch,
     topic: &str,
     version: i16,
     request: impl FnOnce(i32) -> R,

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
-use chronik_types::{Incarnation, PartitionId};
+use chronik_types::{BrokerEpoch, PartitionId};
 
 use super::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, registration};
@@ -14,13 +14,13 @@ use crate::settings::topic::{log_config, produce_rules};
 
 impl ReplicaManager {
     /// Opens a partition if it lies here, and leads or follows once the metadata has this process's
-    /// `life`.
+    /// `broker_epoch`.
     pub(super) async fn apply_partition(
         &self,
         image: &MetadataImage,
         topic: &TopicImage,
         id: PartitionId,
-        life: Option<Incarnation>,
+        broker_epoch: Option<BrokerEpoch>,
     ) {
         let Some(told) = topic.partition(id) else {
             return;
@@ -29,7 +29,7 @@ impl ReplicaManager {
             return;
         }
         let key = (topic.id, id);
-        if life.is_some() && self.is_better_elsewhere(key, told) {
+        if broker_epoch.is_some() && self.is_better_elsewhere(key, told) {
             self.forget_damaged(key, &topic.name, told).await;
         }
         let held = self.get(topic.id, id).ok();
@@ -41,7 +41,7 @@ impl ReplicaManager {
         let Some(partition) = held.or_else(|| self.open(image, topic, id)) else {
             return;
         };
-        if let Some(life) = life {
+        if let Some(broker_epoch) = broker_epoch {
             if told.leader == Some(self.node) {
                 partition.settle().await;
                 partition.lead(&registration(told), told.unclean_epoch);
@@ -49,7 +49,9 @@ impl ReplicaManager {
                 if !partition.follows(CurrentLeader::of(told)) {
                     partition.settle().await;
                 }
-                let source = told.leader.map(|node| self.fetchers.source(node, life));
+                let source = told
+                    .leader
+                    .map(|node| self.fetchers.source(node, broker_epoch));
                 partition.follow(told, source);
             }
         }

@@ -9,7 +9,7 @@ use chronik_replication::{
     Diverging, EpochRefused, FetchAnswer, FetchRefused, FollowerFetch, IsrProposal, Leader,
     LeaderEffects, Registration,
 };
-use chronik_types::{ErrorCode, Incarnation, LeaderEpoch, NodeId, Offset};
+use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::{Partition, PartitionError, State};
 use crate::replica::error_code::{of_log, of_partition, of_read};
@@ -19,7 +19,7 @@ use crate::replica::replication::wire::{Begin, Held};
 /// A node's connection over which this partition is copied.
 pub(crate) struct Copier {
     pub(crate) node: NodeId,
-    pub(crate) incarnation: Incarnation,
+    pub(crate) broker_epoch: BrokerEpoch,
     /// The partition's number there.
     pub(crate) index: u32,
     /// Where new records are told, and that the partition is led elsewhere.
@@ -75,7 +75,7 @@ impl From<FetchRefused> for CopyRefused {
     fn from(refused: FetchRefused) -> Self {
         Self::Code(match refused {
             FetchRefused::NotReplica => ErrorCode::UnknownLeaderEpoch,
-            FetchRefused::StaleIncarnation => ErrorCode::NotLeaderOrFollower,
+            FetchRefused::StaleBrokerEpoch => ErrorCode::NotLeaderOrFollower,
             FetchRefused::BeyondEnd => ErrorCode::OffsetOutOfRange,
         })
     }
@@ -109,14 +109,14 @@ impl Partition {
                 return Err(CopyRefused::Diverges(Diverging { epoch, end_offset }));
             }
         }
-        let (node, incarnation) = (copier.node, copier.incarnation);
+        let (node, broker_epoch) = (copier.node, copier.broker_epoch);
         // An empty log has no epoch to compare. What it has deleted may have been other records than
         // those that were acknowledged here at the same offsets, which it would never get (I1).
         let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
         if has_deleted_more && state.has_other_histories && !state.leader()?.counts_on(node) {
             return Err(CopyRefused::OutOfRange { log_start });
         }
-        let fetched = self.on_fetch(&mut state, node, incarnation, held, log_start);
+        let fetched = self.on_fetch(&mut state, node, broker_epoch, held, log_start);
         fetched.map_err(|refused| match refused {
             FetchRefused::BeyondEnd => CopyRefused::OutOfRange { log_start },
             other => other.into(),
@@ -145,14 +145,14 @@ impl Partition {
     pub(crate) fn on_copied(
         &self,
         node: NodeId,
-        incarnation: Incarnation,
+        broker_epoch: BrokerEpoch,
         epoch: LeaderEpoch,
         held: &Held,
     ) -> Result<(), CopyRefused> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
         self.check_copy(&mut state, epoch)?;
-        self.on_fetch(&mut state, node, incarnation, held, log_start)?;
+        self.on_fetch(&mut state, node, broker_epoch, held, log_start)?;
         Ok(())
     }
 
@@ -170,13 +170,13 @@ impl Partition {
         &self,
         state: &mut State,
         node: NodeId,
-        incarnation: Incarnation,
+        broker_epoch: BrokerEpoch,
         held: &Held,
         log_start: Offset,
     ) -> Result<(), FetchRefused> {
         let fetch = FollowerFetch {
             node,
-            incarnation,
+            broker_epoch,
             fetch_offset: held.log_end,
             durable_offset: held.durable_end,
             log_start: held.log_start,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_io::{Env, task};
 use chronik_raft::TransportFuture;
-use chronik_types::{Incarnation, Instant, LeaderEpoch, NodeId};
+use chronik_types::{BrokerEpoch, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
 use super::wire::{Begin, CopyRequest, Held, decode_parts};
@@ -81,7 +81,7 @@ impl Fetchers {
     }
 
     /// What is copied from `leader`; its task runs from the first time on.
-    pub(crate) fn source(&self, leader: NodeId, incarnation: Incarnation) -> Arc<Source> {
+    pub(crate) fn source(&self, leader: NodeId, broker_epoch: BrokerEpoch) -> Arc<Source> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let begin = || {
             let source = Arc::<Source>::default();
@@ -89,7 +89,7 @@ impl Fetchers {
                 env: self.env.clone(),
                 peers: Arc::clone(&self.peers),
                 leader,
-                incarnation,
+                broker_epoch,
                 source: Arc::clone(&source),
             };
             let task = task::spawn_owner(&self.env.exit, "replica fetcher", fetcher.run());
@@ -114,7 +114,7 @@ struct Fetcher {
     env: Env,
     peers: Arc<Peers>,
     leader: NodeId,
-    incarnation: Incarnation,
+    broker_epoch: BrokerEpoch,
     source: Arc<Source>,
 }
 
@@ -231,7 +231,7 @@ impl Conversation {
 
     /// What there is to say of the partitions that changed.
     fn request(&mut self, fetcher: &Fetcher) -> CopyRequest {
-        let mut request = CopyRequest::new(fetcher.incarnation);
+        let mut request = CopyRequest::new(fetcher.broker_epoch);
         for key in std::mem::take(&mut self.changed) {
             let partition = fetcher.source.lock().get(&key).and_then(Weak::upgrade);
             let next = partition

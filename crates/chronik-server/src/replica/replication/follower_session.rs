@@ -16,7 +16,7 @@ use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
 use chronik_io::task;
 use chronik_replication::FetchAnswer;
-use chronik_types::{ErrorCode, Incarnation, Instant, LeaderEpoch, NodeId, Offset};
+use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
 
 use super::Marks;
@@ -131,21 +131,21 @@ impl Session {
             self.forget(index);
         }
         for begin in &request.begin {
-            if let Err(refused) = self.begin(request.incarnation, begin) {
+            if let Err(refused) = self.begin(request.broker_epoch, begin) {
                 self.refuse(begin.index, begin.number, &refused);
             }
         }
         for (index, held) in request.held {
-            self.report(request.incarnation, index, &held);
+            self.report(request.broker_epoch, index, &held);
         }
     }
 
-    fn begin(&mut self, incarnation: Incarnation, begin: &Begin) -> Result<(), CopyRefused> {
+    fn begin(&mut self, broker_epoch: BrokerEpoch, begin: &Begin) -> Result<(), CopyRefused> {
         self.forget(begin.index);
         let partition = self.replicas.get(begin.topic, begin.partition)?;
         let copier = Copier {
             node: self.follower,
-            incarnation,
+            broker_epoch,
             index: begin.index,
             records: Arc::clone(&self.records),
             news: Arc::clone(&self.news),
@@ -165,7 +165,7 @@ impl Session {
         Ok(())
     }
 
-    fn report(&mut self, incarnation: Incarnation, index: u32, held: &Held) {
+    fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, held: &Held) {
         // One that ended has been told so, or will be.
         let Some(copy) = self.copies.get_mut(&index) else {
             return;
@@ -177,7 +177,7 @@ impl Session {
             self.news.mark(index);
         }
         let (partition, epoch) = (Arc::clone(&copy.partition), copy.epoch);
-        if let Err(refused) = partition.on_copied(self.follower, incarnation, epoch, held) {
+        if let Err(refused) = partition.on_copied(self.follower, broker_epoch, epoch, held) {
             let number = copy.number;
             self.forget(index);
             self.refuse(index, number, &refused);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_types::{Incarnation, Instant, NodeId};
+use chronik_types::{BrokerEpoch, Instant, NodeId};
 
 /// How long clients are told of such a broker. librdkafka gives up one that it is told of no more together
 /// with what it just sends elsewhere, and looks again after a second. It may also ask for the first time only
@@ -21,8 +21,8 @@ impl JustLeft {
     /// Those that serve were `before` and are `live` now.
     pub(super) fn note(
         &mut self,
-        before: &BTreeMap<NodeId, Incarnation>,
-        live: &BTreeMap<NodeId, Incarnation>,
+        before: &BTreeMap<NodeId, BrokerEpoch>,
+        live: &BTreeMap<NodeId, BrokerEpoch>,
         now: Instant,
     ) {
         self.0.extend(before.keys().map(|node| (*node, now)));
@@ -47,7 +47,7 @@ mod tests {
         let live = |nodes: &[i32]| {
             let nodes = nodes
                 .iter()
-                .map(|id| (NodeId::new(*id), Incarnation::new(1)));
+                .map(|id| (NodeId::new(*id), BrokerEpoch::new(1)));
             nodes.collect::<BTreeMap<_, _>>()
         };
         let mut left = JustLeft::default();

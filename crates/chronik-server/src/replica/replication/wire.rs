@@ -18,13 +18,13 @@
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_replication::{Diverging, FetchAnswer, FetchPosition};
-use chronik_types::{ErrorCode, Incarnation, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
 /// What a follower wants and has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CopyRequest {
     /// The follower's life.
-    pub(crate) incarnation: Incarnation,
+    pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) begin: Vec<Begin>,
     /// Of streams that go on: what the follower has now.
     pub(crate) held: Vec<(u32, Held)>,
@@ -75,9 +75,9 @@ pub(crate) struct Part {
 }
 
 impl CopyRequest {
-    pub(crate) fn new(incarnation: Incarnation) -> Self {
+    pub(crate) fn new(broker_epoch: BrokerEpoch) -> Self {
         Self {
-            incarnation,
+            broker_epoch,
             begin: Vec::new(),
             held: Vec::new(),
             end: Vec::new(),
@@ -90,7 +90,7 @@ impl CopyRequest {
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut w = Writer::default();
-        w.u64(self.incarnation.get());
+        w.u64(self.broker_epoch.get());
         w.list(self.begin.iter(), |w, begin| {
             w.u32(begin.index);
             w.u32(begin.number);
@@ -111,7 +111,7 @@ impl CopyRequest {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let request = Self {
-            incarnation: Incarnation::new(r.u64()?),
+            broker_epoch: BrokerEpoch::new(r.u64()?),
             begin: r.list(|r| {
                 Ok(Begin {
                     index: r.u32()?,
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn requests_come_back_as_they_were() {
-        let mut request = CopyRequest::new(Incarnation::new(4));
+        let mut request = CopyRequest::new(BrokerEpoch::new(4));
         assert!(request.is_empty());
         request.begin.push(Begin {
             index: 3,

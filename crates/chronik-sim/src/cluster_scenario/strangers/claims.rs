@@ -184,5 +184,5 @@ impl Stranger {
 
 /// What Kafka calls the epoch of a broker.
 fn epoch(broker: &BrokerRegistration) -> i64 {
-    i64::try_from(broker.incarnation.get()).unwrap_or(0)
+    i64::try_from(broker.broker_epoch.get()).unwrap_or(0)
 }

@@ -51,7 +51,7 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), CopyRefused> {
     let epoch = LeaderEpoch::new(0);
     let copier = Copier {
         node: OTHER,
-        incarnation: Incarnation::new(2),
+        broker_epoch: BrokerEpoch::new(2),
         index: 1,
         records: Arc::default(),
         news: Arc::default(),
@@ -224,7 +224,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         inbox,
         answers,
     ));
-    let mut request = CopyRequest::new(Incarnation::new(2));
+    let mut request = CopyRequest::new(BrokerEpoch::new(2));
     request.begin.push(Begin {
         index: 1,
         number: 1,
@@ -240,10 +240,10 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         },
     });
     // Its log was busy when it heard of the deletion.
-    let mut unmoved = CopyRequest::new(Incarnation::new(2));
+    let mut unmoved = CopyRequest::new(BrokerEpoch::new(2));
     unmoved.held.push((1, request.begin[0].held));
     let mut told = Vec::new();
-    for request in [request, CopyRequest::new(Incarnation::new(2)), unmoved] {
+    for request in [request, CopyRequest::new(BrokerEpoch::new(2)), unmoved] {
         requests.send((1, request.encode())).await.unwrap();
         let (_, answer) = outbox.recv().await.unwrap();
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
