@@ -88,7 +88,7 @@ fn a_brokers_file_and_names_that_only_kafka_has_come_with_what_to_do() {
 
 #[test]
 fn the_file_of_the_page_about_a_service_is_a_good_one() {
-    let page = include_str!("../../../../docs/service.md");
+    let page = include_str!("../../../../docs/operations.md");
     let (_, rest) = page.split_once("```toml\n").unwrap();
     let (text, _) = rest.split_once("```").unwrap();
     let dir = data_dir();

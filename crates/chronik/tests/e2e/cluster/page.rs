@@ -74,7 +74,7 @@ fn the_commands_about_a_cluster_work_as_written() {
     let ended = shell.wait().unwrap();
     let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
     assert!(ended.success(), "{said}");
-    assert_eq!(said.matches(": healthy").count(), 5, "{said}");
+    assert_eq!(said.matches(": healthy").count(), 7, "{said}");
 }
 
 #[test]
