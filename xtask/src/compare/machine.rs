@@ -5,7 +5,7 @@
 //! sparse file: its pages are clean, so the runs may take them at no cost.
 //!
 //! Some virtual machines empty their cache by themselves and hand the memory back to their host, and
-//! their disk stands still meanwhile (`docs/results/end-to-end.md`). Filling it there before a run
+//! their disk stands still meanwhile (`docs/performance.md`). Filling it there before a run
 //! of latency would measure that.
 
 use crate::process::command;
