@@ -76,14 +76,14 @@ const GROUP_VERSION: i16 = 3;
 
 /// A record of the log, read.
 #[derive(Debug)]
-pub(crate) enum Fact {
+pub(crate) enum GroupRecord {
     Offset(OffsetCommitKey, Option<OffsetCommitValue>),
     Group(GroupMetadataKey, Option<GroupMetadataValue>),
     /// Of another kind of group.
     Other,
 }
 
-pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<Fact, ReplayError> {
+pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord, ReplayError> {
     let mut d = Decoder::new(key.ok_or(ReplayError::NoKey)?.clone(), Limits::default());
     let record_type: i16 = d.read()?;
     match record_type {
@@ -94,17 +94,17 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<Fact, R
                 topic: key.topic,
                 partition: key.partition,
             };
-            Ok(Fact::Offset(key, read_value(record_type, value)?))
+            Ok(GroupRecord::Offset(key, read_value(record_type, value)?))
         }
         OffsetCommitKey::RECORD_TYPE => {
             let key = OffsetCommitKey::decode(&mut d, 0)?;
-            Ok(Fact::Offset(key, read_value(record_type, value)?))
+            Ok(GroupRecord::Offset(key, read_value(record_type, value)?))
         }
         GroupMetadataKey::RECORD_TYPE => {
             let key = GroupMetadataKey::decode(&mut d, 0)?;
-            Ok(Fact::Group(key, read_value(record_type, value)?))
+            Ok(GroupRecord::Group(key, read_value(record_type, value)?))
         }
-        3..=NEWEST_TYPE => Ok(Fact::Other),
+        3..=NEWEST_TYPE => Ok(GroupRecord::Other),
         _ => Err(ReplayError::UnknownType(record_type)),
     }
 }

@@ -50,7 +50,7 @@ pub use request::{
     LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request,
     SyncGroup,
 };
-pub use room::Room;
+pub use room::GroupMemory;
 pub use settings::Settings;
 pub use shard::{Facts, GroupShard, GroupView, MemberView};
 

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Bytes that the groups of all shards may hold. What the log says is always taken in, and
 /// counted; new members and offsets that would exceed it are refused.
 #[derive(Debug)]
-pub struct Room {
+pub struct GroupMemory {
     max: usize,
     used: AtomicUsize,
 }
 
-impl Room {
+impl GroupMemory {
     /// Room for `max` bytes.
     pub const fn new(max: usize) -> Self {
         Self {
@@ -44,23 +44,23 @@ impl Room {
 }
 
 /// A room is equal to itself only.
-impl PartialEq for Room {
+impl PartialEq for GroupMemory {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
     }
 }
 
-impl Eq for Room {}
+impl Eq for GroupMemory {}
 
 /// A shard's part of what is used. Given back when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Charge {
-    room: Arc<Room>,
+    room: Arc<GroupMemory>,
     bytes: usize,
 }
 
 impl Charge {
-    pub(crate) fn new(room: Arc<Room>) -> Self {
+    pub(crate) fn new(room: Arc<GroupMemory>) -> Self {
         Self { room, bytes: 0 }
     }
 

@@ -17,7 +17,7 @@ use crate::Now;
 use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::{Kind, Timer};
 use crate::decision::{AppendFailed, Decision, FollowUp, Step};
-use crate::encoding::{self, Fact, Record, ReplayError};
+use crate::encoding::{self, GroupRecord, Record, ReplayError};
 use crate::group::{Group, GroupEvent, GroupState};
 use crate::names::{Names, Seeded};
 use crate::offsets::Committed;
@@ -147,7 +147,7 @@ impl CoordinatorShard for GroupShard {
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
         match encoding::read(key, value)? {
-            Fact::Offset(key, Some(value)) => {
+            GroupRecord::Offset(key, Some(value)) => {
                 let partition = PartitionId::new(key.partition);
                 let committed = Committed::from_value(&value);
                 let at = self.group_or_new(&key.group);
@@ -157,7 +157,7 @@ impl CoordinatorShard for GroupShard {
                 self.shared.charge.change(before, offsets.bytes());
                 self.offsets += usize::from(is_new);
             }
-            Fact::Offset(key, None) => {
+            GroupRecord::Offset(key, None) => {
                 if let Some(group) = self.groups.get_mut(&key.group) {
                     let partition = PartitionId::new(key.partition);
                     let before = group.offsets.bytes();
@@ -166,17 +166,17 @@ impl CoordinatorShard for GroupShard {
                     self.remove_if_gone(&key.group);
                 }
             }
-            Fact::Group(key, Some(value)) => {
+            GroupRecord::Group(key, Some(value)) => {
                 let at = self.group_or_new(&key.group);
                 self.groups[at].apply(&mut self.shared, &value);
             }
-            Fact::Group(key, None) => {
+            GroupRecord::Group(key, None) => {
                 if let Some(group) = self.groups.get_mut(&key.group) {
                     group.forget(&mut self.shared);
                     self.remove_if_gone(&key.group);
                 }
             }
-            Fact::Other => {}
+            GroupRecord::Other => {}
         }
         Ok(())
     }

@@ -98,8 +98,8 @@ pub struct LogManagerOptions {
     pub cleaner_enable: bool,
     /// Bytes that a compaction leaves free on the disk.
     pub cleaner_free_bytes_min: u64,
-    /// What counts until [`crate::LogManager::set_upkeep`] says otherwise.
-    pub upkeep: UpkeepOptions,
+    /// What counts until [`crate::LogManager::set_maintenance`] says otherwise.
+    pub upkeep: MaintenanceOptions,
 }
 
 impl Default for LogManagerOptions {
@@ -118,14 +118,14 @@ impl Default for LogManagerOptions {
             delete_step_bytes: 16 << 20,
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
-            upkeep: UpkeepOptions::default(),
+            upkeep: MaintenanceOptions::default(),
         }
     }
 }
 
 /// Settings of a [`crate::LogManager`] that can change while its logs are open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct UpkeepOptions {
+pub struct MaintenanceOptions {
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: u64,
     /// `log.cleaner.dedupe.buffer.size`: bytes of the map of keys at most, taken only while a log
@@ -138,7 +138,7 @@ pub struct UpkeepOptions {
     pub cleaner_bytes_per_second: Option<u64>,
 }
 
-impl Default for UpkeepOptions {
+impl Default for MaintenanceOptions {
     fn default() -> Self {
         Self {
             producer_expiration_ms: 24 * 3_600_000,

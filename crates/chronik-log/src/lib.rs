@@ -21,12 +21,12 @@ mod producers;
 mod shared;
 mod stats;
 
-pub use config::{LogConfig, LogManagerOptions, TimestampType, UpkeepOptions};
+pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType};
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
-    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, Loan, LogOffsets,
-    LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained, SegmentInfo,
+    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, FileRegion,
+    LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained, SegmentInfo,
 };
 pub use manager::{DurableListener, LogManager, Progress, RecoveryReport, StableOffsets};
 pub use producers::ActiveProducer;

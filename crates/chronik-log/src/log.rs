@@ -38,8 +38,8 @@ use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, LastBatches, decode_cleaned, finish_swaps};
 pub use compact::{Compaction, CompactionProgress, CompactionRun};
 use read::Mark;
-pub(crate) use read::loan::Loans;
-pub use read::{LogRead, loan::Loan};
+pub(crate) use read::region::FileRegions;
+pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
 pub use retention::{NextDeletion, Retained};
@@ -285,7 +285,7 @@ impl PartitionLog {
 
     /// The durability class in force.
     #[must_use]
-    pub fn class(&self) -> Durability {
+    pub fn durability(&self) -> Durability {
         self.lock().class
     }
 
@@ -490,7 +490,7 @@ impl PartitionLog {
 
     /// Queues the record that says the log exists.
     pub(crate) fn enqueue_create(self: &Arc<Self>) -> bool {
-        let class = self.class();
+        let class = self.durability();
         let name = self.key.topic.clone();
         self.enqueue_unnumbered(Record::Create { name, class }, None)
     }

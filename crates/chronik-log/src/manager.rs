@@ -28,7 +28,7 @@ use chronik_io::task::spawn_owner;
 use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
 use tokio::task::JoinHandle;
 
-use crate::config::{Layout, LogConfig, LogManagerOptions, UpkeepOptions};
+use crate::config::{Layout, LogConfig, LogManagerOptions, MaintenanceOptions};
 use crate::error::{FileError, LogError, OpenError};
 use crate::journal::record::LogId;
 use crate::journal::scan::JournalHole;
@@ -293,13 +293,13 @@ impl LogManager {
 
     /// Changes what the upkeep of logs obeys. It counts at once, also for a compaction under way;
     /// only its map of keys stays as it is.
-    pub fn set_upkeep(&self, upkeep: UpkeepOptions) {
-        self.shared.set_upkeep(upkeep);
+    pub fn set_maintenance(&self, upkeep: MaintenanceOptions) {
+        self.shared.set_maintenance(upkeep);
     }
 
     /// What the upkeep of logs obeys now.
     #[must_use]
-    pub fn upkeep(&self) -> UpkeepOptions {
+    pub fn upkeep(&self) -> MaintenanceOptions {
         self.shared.upkeep()
     }
 
@@ -317,8 +317,8 @@ impl LogManager {
 
     /// Waits until there is room in the journal: to be awaited before taking bytes to append.
     /// Ready at once unless a checkpoint has to free a file or too much waits for the disk.
-    pub async fn room(&self) {
-        self.shared.queue.room().await;
+    pub async fn wait_for_journal_space(&self) {
+        self.shared.queue.wait_for_journal_space().await;
     }
 
     /// Waits until everything appended before the call is durable.

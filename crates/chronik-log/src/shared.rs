@@ -12,12 +12,12 @@ use chronik_io::Env;
 use chronik_types::Offset;
 use tokio::sync::{Notify, watch};
 
-use crate::config::{Layout, LogManagerOptions, UpkeepOptions};
+use crate::config::{Layout, LogManagerOptions, MaintenanceOptions};
 use crate::error::FileError;
 use crate::journal::file::JournalFile;
 use crate::journal::queue::Queue;
 use crate::journal::record::LogId;
-use crate::log::{Loans, PartitionLog};
+use crate::log::{FileRegions, PartitionLog};
 use crate::manager::{Bandwidth, DurableListener, StableOffsets};
 use crate::stats::Counters;
 
@@ -34,11 +34,11 @@ pub(crate) struct Shared {
     /// Wakes the remover.
     pub(crate) removing: Notify,
     /// What the remover waits for.
-    pub(crate) loans: Loans,
+    pub(crate) regions: FileRegions,
     /// Of all compactions.
     pub(crate) cleaning_bandwidth: Bandwidth,
     /// As it is now; `options` has what it was at the start.
-    upkeep: watch::Sender<UpkeepOptions>,
+    upkeep: watch::Sender<MaintenanceOptions>,
     pub(crate) stats: Counters,
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
@@ -75,7 +75,7 @@ impl Shared {
             files: Files::default(),
             housekeeping: Notify::new(),
             removing: Notify::new(),
-            loans: Loans::default(),
+            regions: FileRegions::default(),
             cleaning_bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
             upkeep: watch::Sender::new(options.upkeep),
             stats: Counters::default(),
@@ -114,16 +114,16 @@ impl Shared {
     }
 
     /// What can change while the logs are open, as it is now.
-    pub(crate) fn upkeep(&self) -> UpkeepOptions {
+    pub(crate) fn upkeep(&self) -> MaintenanceOptions {
         *self.upkeep.borrow()
     }
 
     /// Told of each change from now on.
-    pub(crate) fn upkeep_changes(&self) -> watch::Receiver<UpkeepOptions> {
+    pub(crate) fn maintenance_changes(&self) -> watch::Receiver<MaintenanceOptions> {
         self.upkeep.subscribe()
     }
 
-    pub(crate) fn set_upkeep(&self, upkeep: UpkeepOptions) {
+    pub(crate) fn set_maintenance(&self, upkeep: MaintenanceOptions) {
         // First, so that whoever is told of the change finds the new rate.
         self.cleaning_bandwidth
             .set_rate(upkeep.cleaner_bytes_per_second);

@@ -185,7 +185,7 @@ impl Leader {
     }
 
     /// Whether another replica has everything committed, too: one in sync, or one that may be away.
-    pub fn is_in_company(&self) -> bool {
+    pub fn has_other_complete_replica(&self) -> bool {
         self.isr.len() > 1 || !self.elr.is_empty()
     }
 

@@ -42,13 +42,13 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use chronik_log::Loan;
+use chronik_log::FileRegion;
 use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
     decode_request_header, encode_response_around,
 };
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 
@@ -121,7 +121,7 @@ pub(crate) trait Handler: 'static {
 pub(crate) struct Handled<R> {
     pub(crate) response: R,
     /// For each field of records in it, in their order: what is sent in its place. May end early.
-    pub(crate) loans: Vec<Option<Loan>>,
+    pub(crate) regions: Vec<Option<FileRegion>>,
     pub(crate) held: Option<Reservation>,
 }
 
@@ -129,7 +129,7 @@ impl<R> From<R> for Handled<R> {
     fn from(response: R) -> Self {
         Self {
             response,
-            loans: Vec::new(),
+            regions: Vec::new(),
             held: None,
         }
     }
@@ -152,21 +152,21 @@ pub(crate) type PendingAnswer = Pin<Box<dyn Future<Output = Answer> + Send>>;
 /// What a handler is given besides the request.
 #[derive(Clone)]
 pub(crate) struct Context {
-    pub(crate) node: Arc<Shared>,
+    pub(crate) node: Arc<Broker>,
     pub(crate) connection: Arc<ConnectionInfo>,
     pub(crate) version: i16,
     /// What the client calls itself in this request.
     pub(crate) client_id: Option<Str>,
     /// What the request takes of the budget.
-    pub(crate) room: Arc<RequestRoom>,
+    pub(crate) memory: Arc<RequestMemory>,
 }
 
 /// What a request takes of the budget: given back once it is answered, or by whoever takes it over
 /// because the answer may be long in coming.
 #[derive(Debug)]
-pub(crate) struct RequestRoom(Mutex<Option<Reservation>>);
+pub(crate) struct RequestMemory(Mutex<Option<Reservation>>);
 
-impl RequestRoom {
+impl RequestMemory {
     fn new(reservation: Reservation) -> Arc<Self> {
         Arc::new(Self(Mutex::new(Some(reservation))))
     }
@@ -270,18 +270,18 @@ fn call<H: Handler>(context: Context, frame: RequestFrame, limits: Limits) -> Pe
         let size = frame.body.len();
         let (request, charged) = decode_charged::<H::Request>(&frame, limits)?;
         drop(frame);
-        let room = Arc::clone(&context.room);
-        room.shrink_to(size + charged);
+        let memory = Arc::clone(&context.memory);
+        memory.shrink_to(size + charged);
         let node = Arc::clone(&context.node);
         let Handled {
             response,
-            loans,
+            regions,
             held,
         } = H::handle(context, request).await;
-        drop(room);
+        drop(memory);
         node.metrics.errors(&response);
         Ok(Answer::Reply {
-            reply: encode_with(correlation_id, version, &response, loans)?,
+            reply: encode_with(correlation_id, version, &response, regions)?,
             held,
         })
     })
@@ -303,21 +303,23 @@ fn encode<R: Response>(correlation_id: i32, version: i16, response: &R) -> Resul
     encode_with(correlation_id, version, response, Vec::new())
 }
 
-/// As [`encode`], with [`Handled::loans`].
+/// As [`encode`], with [`Handled::regions`].
 fn encode_with<R: Response>(
     correlation_id: i32,
     version: i16,
     response: &R,
-    loans: Vec<Option<Loan>>,
+    regions: Vec<Option<FileRegion>>,
 ) -> Result<Reply, Refused> {
-    let gaps = loans.iter().map(|loan| loan.as_ref().map(Loan::len));
+    let gaps = regions
+        .iter()
+        .map(|region| region.as_ref().map(FileRegion::len));
     let encoded = encode_response_around(correlation_id, version, response, gaps.collect());
     let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
         api_key: R::KEY,
         error,
     })?;
-    let loans = loans.into_iter().flatten().zip(behind).collect();
-    Ok(Reply { rope, loans })
+    let regions = regions.into_iter().flatten().zip(behind).collect();
+    Ok(Reply { rope, regions })
 }
 
 fn limits(frame: &Frame) -> Limits {
@@ -333,7 +335,7 @@ fn find(api_key: ApiKey) -> Option<&'static Api> {
 
 /// Answers a request that is first in line.
 pub(crate) async fn serve(
-    node: &Arc<Shared>,
+    node: &Arc<Broker>,
     connection: &Arc<ConnectionInfo>,
     frame: Frame,
 ) -> Result<Answer, Refused> {
@@ -361,7 +363,7 @@ pub(crate) async fn serve(
         connection: Arc::clone(connection),
         version,
         client_id: header.client_id.clone(),
-        room: RequestRoom::new(reservation),
+        memory: RequestMemory::new(reservation),
     };
     let answer = (api.call)(context, header, limits).await;
     let elapsed = node.env.clock.now().since(started);
@@ -372,12 +374,12 @@ pub(crate) async fn serve(
 /// The ordered stage of a produce: it has its place in the log when this returns, and its answer
 /// comes later.
 pub(crate) async fn dispatch_produce(
-    node: Arc<Shared>,
+    node: Arc<Broker>,
     connection: Arc<ConnectionInfo>,
     frame: Frame,
 ) -> Result<PendingAnswer, Refused> {
     // Back-pressure: the journal is full, and appending more would only wait.
-    node.replicas.logs().room().await;
+    node.replicas.logs().wait_for_journal_space().await;
     let limits = limits(&frame);
     node.metrics.bytes_in(frame.bytes.len());
     let header = decode_request_header(&frame.bytes)?;
@@ -393,7 +395,7 @@ pub(crate) async fn dispatch_produce(
         connection,
         version,
         client_id: header.client_id.clone(),
-        room: RequestRoom::new(frame.reservation),
+        memory: RequestMemory::new(frame.reservation),
     };
     produce::dispatch(context, &header, limits).await
 }

@@ -21,12 +21,12 @@ use crate::broker::producer_ids::ProducerIds;
 use crate::coordinator::GroupCoordinator;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
-use crate::metadata::read_barrier::CatchUp;
+use crate::metadata::read_barrier::ReadBarrier;
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
-use crate::replica::validator::OpenRoom;
-use crate::resources::cold_read_throttle::OldReads;
+use crate::replica::validator::DecompressionBudget;
+use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
@@ -34,7 +34,7 @@ use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::LogLevels;
-use crate::telemetry::log_once::LastRefused;
+use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
 
 /// How long a client waits for an election at most, instead of asking again.
@@ -44,7 +44,7 @@ const ELECTION_MAX: Duration = Duration::from_millis(1500);
 const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
 
 /// See the module's documentation.
-pub(crate) struct Shared {
+pub(crate) struct Broker {
     pub(crate) env: Env,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) data_dir: Arc<DataDir>,
@@ -55,9 +55,9 @@ pub(crate) struct Shared {
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,
     /// For batches that must be opened; part of the budget.
-    pub(crate) open_room: OpenRoom,
+    pub(crate) decompression_budget: DecompressionBudget,
     /// What consumers far behind the end of a log may take of the node.
-    pub(crate) old_reads: OldReads,
+    pub(crate) cold_reads: ColdReadThrottle,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator>,
@@ -66,12 +66,12 @@ pub(crate) struct Shared {
     pub(crate) peers: Arc<Peers>,
     pub(crate) producer_ids: ProducerIds,
     /// Topics that clients asked for and that could not be created.
-    pub(crate) topics_refused: LastRefused<String>,
+    pub(crate) topics_refused: LogOnce<String>,
     pub(crate) fetch_sessions: FetchSessions,
     /// The image whose effects on this node are in place.
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
-    /// What requests share in [`Shared::catch_up`].
-    pub(crate) catching_up: CatchUp,
+    /// What requests share in [`Broker::wait_for_read_barrier`].
+    pub(crate) read_barrier: ReadBarrier,
     /// This life of the broker, once it registered.
     pub(crate) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// The life before, if it ended with a clean stop.
@@ -98,7 +98,7 @@ pub(crate) struct BrokerView {
     pub(crate) is_fenced: bool,
 }
 
-impl Shared {
+impl Broker {
     /// The newest image whose effects are in place here.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.image.borrow().clone()
@@ -148,7 +148,7 @@ impl Shared {
     /// committed by now, or when that takes too long. The client may have heard of a new topic or leader
     /// from a node that was faster. Where there is no news it costs a question to the leader of the metadata
     /// log, and nothing where none is known. Whether this node knows that it has everything.
-    pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
+    pub(crate) async fn wait_for_read_barrier(self: &Arc<Self>) -> bool {
         let node = Arc::clone(self);
         // In a task of its own: others wait for it too, and a connection that writes leaves its next request
         // alone meanwhile.
@@ -160,7 +160,7 @@ impl Shared {
                 node.published(last).await;
                 true
             };
-            node.catching_up.join(ask).await
+            node.read_barrier.join(ask).await
         });
         // Whatever became of it, the request is answered by what is known then.
         caught_up.await.unwrap_or(false)
@@ -181,7 +181,7 @@ impl Shared {
 
     /// Waits for elections in the topics asked for, where the leader's node has just gone: a client
     /// that is told its name now asks again only when it has tried it for a while.
-    pub(crate) async fn elections(&self, is_asked: impl Fn(&TopicImage) -> bool) {
+    pub(crate) async fn wait_for_leader_elections(&self, is_asked: impl Fn(&TopicImage) -> bool) {
         let clock = &self.env.clock;
         let mut images = self.image.clone();
         let deadline = clock.now() + ELECTION_MAX;
@@ -257,7 +257,7 @@ impl Shared {
         });
         for (topic, error) in refused.take(LINES_MAX) {
             let last = &self.topics_refused;
-            if last.is_news(topic.clone(), error.to_string()) {
+            if last.should_log(topic.clone(), error.to_string()) {
                 tracing::warn!(event = "auto_create_failed", %topic, %error, "a topic was not created");
             }
         }

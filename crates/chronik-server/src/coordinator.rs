@@ -103,10 +103,10 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         &self,
         partition: PartitionId,
         request: S::Request,
-        room: Option<Reservation>,
+        memory: Option<Reservation>,
     ) -> Result<S::Reply, ErrorCode> {
         let (reply, answer) = oneshot::channel();
-        let asked = Command::Ask(Box::new(request), reply, room);
+        let asked = Command::Ask(Box::new(request), reply, memory);
         self.send(partition, asked).await?;
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }

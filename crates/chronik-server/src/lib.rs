@@ -20,9 +20,9 @@ mod telemetry;
 mod testing;
 
 pub use net::bind::BindError;
-pub use node::inspector::{Onlooker, Replica};
+pub use node::inspector::{Inspector, Replica};
 pub use node::{Node, StartError};
-pub use replica::partition::Standing;
+pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};
 pub use settings::Voter;
 pub use telemetry::health::{Health, Stage};

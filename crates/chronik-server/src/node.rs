@@ -26,7 +26,7 @@ use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use tokio::sync::watch;
 
 pub use self::start_error::StartError;
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::coordinator::GroupCoordinator;
@@ -38,15 +38,15 @@ use crate::metadata::controller_runtime;
 use crate::metadata::formation::{self, Formation};
 use crate::metadata::membership;
 use crate::metadata::quorum::QuorumClient;
-use crate::metadata::read_barrier::CatchUp;
+use crate::metadata::read_barrier::ReadBarrier;
 use crate::net::bind::bind;
-use crate::node::inspector::Onlooker;
+use crate::node::inspector::Inspector;
 use crate::peer::{Peers, Secret};
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
-use crate::resources::cold_read_throttle::OldReads;
+use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::settings::features;
@@ -58,7 +58,7 @@ use crate::tasks::retention;
 use crate::tasks::{alter_partition, liveness_probe};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
-use crate::telemetry::log_once::LastRefused;
+use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
 
 /// A clean stop gives up after this long; nothing acknowledged depends on it.
@@ -66,7 +66,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running node.
 pub struct Node {
-    shared: Arc<Shared>,
+    broker: Arc<Broker>,
     raft: RaftNode,
     kafka: Vec<SocketAddr>,
     http: Option<SocketAddr>,
@@ -192,15 +192,15 @@ impl Node {
         let budgets = budgets::budgets(&config);
         let groups = GroupCoordinator::new(&env, &config, Arc::clone(&replicas), budgets.groups);
         let groups = Arc::new(groups);
-        let shared = Arc::new(Shared {
+        let broker = Arc::new(Broker {
             health,
             log_levels,
             metrics: Metrics::new(),
             request_budget: budgets.requests,
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,
-            open_room: budgets.open_room,
-            old_reads: OldReads::new(config.old_reads_bytes_per_second),
+            decompression_budget: budgets.decompression_budget,
+            cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
             disk_space,
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),
             controller: ControllerClient::new(
@@ -212,10 +212,10 @@ impl Node {
             peers: Arc::clone(&peers),
             internal: internal_address,
             producer_ids: ProducerIds::default(),
-            topics_refused: LastRefused::default(),
+            topics_refused: LogOnce::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             image: image_watch,
-            catching_up: CatchUp::new(env.clock.clone()),
+            read_barrier: ReadBarrier::new(env.clock.clone()),
             broker_epoch,
             previous_broker_epoch: report.closed_with_broker_epoch,
             asked_to_register: AtomicBool::new(false),
@@ -232,54 +232,54 @@ impl Node {
             config,
             env,
         });
-        let _ = pages.node.set(Arc::clone(&shared));
-        listeners::tell_addresses(&shared.config, &kafka, http);
+        let _ = pages.node.set(Arc::clone(&broker));
+        listeners::log_addresses(&broker.config, &kafka, http);
 
         let feed = raft.subscribe();
         task::spawn_owner(
-            &shared.env.exit,
+            &broker.env.exit,
             "publisher",
             metadata_publisher::publish(feed, Arc::clone(&replicas), groups, peers, image),
         );
         if let Some(listener) = internal {
             let services = Services {
                 member,
-                cluster_id: shared.data_dir.cluster_id(),
+                cluster_id: broker.data_dir.cluster_id(),
                 secret,
-                rng: shared.env.rng.clone(),
+                rng: broker.env.rng.clone(),
                 raft: raft.clone(),
                 controller,
                 formation: formation.clone(),
                 sessions: Arc::clone(&sessions),
                 replicas: Arc::clone(&replicas),
-                peers: Arc::clone(&shared.peers),
+                peers: Arc::clone(&broker.peers),
             };
             tasks.spawn(listener::peer::accept(services, listener));
         }
         tasks.spawn(formation.run());
         tasks.spawn(liveness_probe::probe_suspects(
-            Arc::clone(&shared),
+            Arc::clone(&broker),
             sessions,
         ));
-        tasks.spawn(alter_partition::run(Arc::clone(&shared)));
+        tasks.spawn(alter_partition::run(Arc::clone(&broker)));
         tasks.spawn(membership::run(
-            shared.env.clock.clone(),
-            shared.image.clone(),
+            broker.env.clock.clone(),
+            broker.image.clone(),
             raft.clone(),
         ));
         tasks.spawn(partition_maintenance::run(
-            Arc::clone(&shared),
+            Arc::clone(&broker),
             raft.clone(),
         ));
         tasks.spawn(high_watermarks.keep(Arc::clone(&replicas)));
         tasks.spawn(replicas.watch_deadlines());
-        run_beside(&shared, &mut tasks);
-        for (endpoint, listener) in shared.config.listeners.iter().zip(listeners) {
+        run_beside(&broker, &mut tasks);
+        for (endpoint, listener) in broker.config.listeners.iter().zip(listeners) {
             let name = endpoint.name.clone().into();
-            tasks.spawn(listener::kafka::accept(Arc::clone(&shared), listener, name));
+            tasks.spawn(listener::kafka::accept(Arc::clone(&broker), listener, name));
         }
         Ok(Self {
-            shared,
+            broker,
             raft,
             kafka,
             http,
@@ -289,12 +289,12 @@ impl Node {
 
     /// Returns once the broker is registered and serves.
     pub async fn until_ready(&self) {
-        self.shared.health.reached(Stage::Ready).await;
+        self.broker.health.reached(Stage::Ready).await;
         let listening: Vec<String> = self.kafka.iter().map(ToString::to_string).collect();
         // The class is the cluster's, from its metadata; the setting only forms a new one.
-        let durability = self.shared.image().default_durability();
-        let asked = self.shared.config.durability;
-        if self.shared.config.given("chronik.durability").is_some() && asked != durability {
+        let durability = self.broker.image().default_durability();
+        let asked = self.broker.config.durability;
+        if self.broker.config.given("chronik.durability").is_some() && asked != durability {
             tracing::warn!(event = "durability_kept", %asked, %durability, "the cluster was formed with another durability class, which stays");
         }
         tracing::info!(event = "ready", kafka = listening.join(","), %durability, "ready");
@@ -314,26 +314,26 @@ impl Node {
 
     /// What a simulation may see of it.
     #[must_use]
-    pub fn onlooker(&self) -> Onlooker {
-        Onlooker::new(&self.shared, self.raft.leadership())
+    pub fn inspector(&self) -> Inspector {
+        Inspector::new(&self.broker, self.raft.leadership())
     }
 
     /// Stops: what this node leads is handed over, no new requests, everything checkpointed, marked
     /// clean.
     pub async fn shutdown(mut self) {
-        self.shared.health.enter(Stage::Stopping);
-        lifecycle::leave(&self.shared, &self.raft).await;
+        self.broker.health.enter(Stage::Stopping);
+        lifecycle::leave(&self.broker, &self.raft).await;
         self.tasks.shutdown().await;
-        let replicas = &self.shared.replicas;
-        replicas.stop_copying();
+        let replicas = &self.broker.replicas;
+        replicas.stop_fetchers();
         replicas.replication().high_watermarks.write(replicas);
         // Who was never registered has written nothing since the life before.
-        let asked = self.shared.asked_to_register.load(Ordering::Relaxed);
-        let before = self.shared.previous_broker_epoch.filter(|_| !asked);
-        let broker_epoch = replicas.broker_epoch(&self.shared.image()).or(before);
+        let asked = self.broker.asked_to_register.load(Ordering::Relaxed);
+        let before = self.broker.previous_broker_epoch.filter(|_| !asked);
+        let broker_epoch = replicas.broker_epoch(&self.broker.image()).or(before);
         let stop = async {
             self.raft.shutdown().await;
-            self.shared
+            self.broker
                 .replicas
                 .logs()
                 .close_with_broker_epoch(broker_epoch)
@@ -349,7 +349,7 @@ impl Node {
                 "stopping took too long; the next start recovers from the journal"
             ),
         }
-        self.shared.data_dir.release();
+        self.broker.data_dir.release();
     }
 }
 
@@ -391,11 +391,11 @@ fn controller_of(config: &NodeConfig) -> Controller {
 }
 
 /// Tasks that only this node's own state depends on.
-fn run_beside(shared: &Arc<Shared>, tasks: &mut tokio::task::JoinSet<()>) {
-    let node = Arc::clone(shared);
+fn run_beside(broker: &Arc<Broker>, tasks: &mut tokio::task::JoinSet<()>) {
+    let node = Arc::clone(broker);
     tasks.spawn(async move { lifecycle::run(node).await });
-    let node = Arc::clone(shared);
+    let node = Arc::clone(broker);
     tasks.spawn(async move { node.disk_space.watch().await });
-    let node = Arc::clone(shared);
+    let node = Arc::clone(broker);
     tasks.spawn(async move { retention::run(&node).await });
 }

@@ -22,7 +22,7 @@ use chronik_raft::{RpcClass, RpcKind};
 
 /// What a connection is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Class {
+pub(crate) enum Channel {
     /// Votes, heartbeats and read barriers of the metadata log.
     Heartbeat,
     /// Entries of the metadata log.
@@ -32,16 +32,16 @@ pub(crate) enum Class {
     /// Formation, heartbeats of brokers and requests to the controller: answered as they finish.
     Control,
     /// Partitions that the caller copies.
-    Copies,
+    Replication,
 }
 
-impl Class {
+impl Channel {
     const ALL: [Self; 5] = [
         Self::Heartbeat,
         Self::Append,
         Self::Snapshot,
         Self::Control,
-        Self::Copies,
+        Self::Replication,
     ];
 
     const fn code(self) -> u8 {
@@ -50,18 +50,18 @@ impl Class {
             Self::Append => 1,
             Self::Snapshot => 2,
             Self::Control => 3,
-            Self::Copies => 4,
+            Self::Replication => 4,
         }
     }
 
     pub(crate) fn from_code(code: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|class| class.code() == code)
+        Self::ALL.into_iter().find(|channel| channel.code() == code)
     }
 }
 
-impl From<RpcClass> for Class {
-    fn from(class: RpcClass) -> Self {
-        match class {
+impl From<RpcClass> for Channel {
+    fn from(channel: RpcClass) -> Self {
+        match channel {
             RpcClass::Heartbeat => Self::Heartbeat,
             RpcClass::Append => Self::Append,
             RpcClass::Snapshot => Self::Snapshot,
@@ -71,7 +71,7 @@ impl From<RpcClass> for Class {
 
 /// What a message is. Numbers begin where Kafka's end, and are never given twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Key {
+pub(crate) enum PeerApiKey {
     /// A message of the metadata log.
     Raft(RpcKind),
     /// Who a node is and what it holds, before there is a cluster.
@@ -83,14 +83,14 @@ pub(crate) enum Key {
     /// A broker is there: its incarnation (u64).
     Heartbeat,
     /// What a follower wants of its leaders on this node.
-    Copy,
+    ReplicaFetch,
     /// An empty directory wants to belong to the cluster.
     Join,
     /// What the leader of the metadata log knows of its quorum.
     DescribeQuorum,
 }
 
-impl Key {
+impl PeerApiKey {
     const RAFT: u16 = 10_000;
 
     fn code(self) -> u16 {
@@ -100,7 +100,7 @@ impl Key {
             Self::Form => 10_101,
             Self::Submit => 10_102,
             Self::Heartbeat => 10_103,
-            Self::Copy => 10_104,
+            Self::ReplicaFetch => 10_104,
             Self::Join => 10_105,
             Self::DescribeQuorum => 10_110,
         }
@@ -111,7 +111,7 @@ impl Key {
         Self::Form,
         Self::Submit,
         Self::Heartbeat,
-        Self::Copy,
+        Self::ReplicaFetch,
         Self::Join,
         Self::DescribeQuorum,
     ];
@@ -131,16 +131,16 @@ mod tests {
 
     #[test]
     fn every_key_and_class_is_found_by_its_number() {
-        for key in Key::OWN {
-            assert_eq!(Key::from_code(key.code()), Some(key));
+        for key in PeerApiKey::OWN {
+            assert_eq!(PeerApiKey::from_code(key.code()), Some(key));
         }
         for kind in RpcKind::ALL {
-            let key = Key::Raft(kind);
-            assert_eq!(Key::from_code(key.code()), Some(key));
+            let key = PeerApiKey::Raft(kind);
+            assert_eq!(PeerApiKey::from_code(key.code()), Some(key));
         }
-        for class in Class::ALL {
-            assert_eq!(Class::from_code(class.code()), Some(class));
+        for channel in Channel::ALL {
+            assert_eq!(Channel::from_code(channel.code()), Some(channel));
         }
-        assert_eq!(Key::from_code(1), None);
+        assert_eq!(PeerApiKey::from_code(1), None);
     }
 }

@@ -19,7 +19,7 @@ use std::fmt;
 use chronik_controller::broker_config::{broker_config, broker_effect};
 use chronik_controller::topic_config::Effect;
 
-pub(crate) use cluster::ANYBODY;
+pub(crate) use cluster::ANY_NODE;
 pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use names::{RENAMED, Scope, nearest, without_effect};

@@ -20,7 +20,7 @@ use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
 use crate::settings::NodeConfig;
-use crate::settings::topic::{ProduceRules, TimestampBounds};
+use crate::settings::topic::{ProduceConfig, TimestampBounds};
 
 /// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.
 pub(crate) fn two_brokers() -> MetadataImage {
@@ -55,8 +55,8 @@ pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
 }
 
 /// What a compacted topic asks of batches.
-pub(crate) fn rules() -> ProduceRules {
-    ProduceRules {
+pub(crate) fn rules() -> ProduceConfig {
+    ProduceConfig {
         min_isr: MinIsr(1),
         max_message_bytes: 1 << 30,
         keys_required: true,

@@ -28,11 +28,11 @@ use chronik_controller::MetadataImage;
 use chronik_log::PartitionLog;
 use chronik_protocol::Record;
 use chronik_raft::Member;
-use chronik_server::{Onlooker, Replica};
+use chronik_server::{Inspector, Replica};
 use chronik_types::{Offset, PartitionId, TopicId, TopicName};
 use tracing::Level;
 
-use self::blows::Blow;
+use self::blows::Fault;
 pub use self::blows::Kind;
 use crate::clients::{Clients, KEYED, RESTLESS};
 use crate::machine::{Machine, Plan, Variant};
@@ -87,7 +87,7 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
     }
     for _ in 0..3 + world.rng.below(8) {
         world.run_for(millis(&world.rng, 10, 1200))?;
-        if let Some(blow) = Blow::draw(world, only) {
+        if let Some(blow) = Fault::draw(world, only) {
             blow.strike(world)?;
         }
     }
@@ -112,14 +112,14 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
     Ok(())
 }
 
-pub(crate) fn onlookers(world: &World<'_>) -> Vec<Onlooker> {
+pub(crate) fn inspectors(world: &World<'_>) -> Vec<Inspector> {
     let machines = world.nodes().iter();
-    machines.filter_map(Machine::onlooker).collect()
+    machines.filter_map(Machine::inspector).collect()
 }
 
 /// What these nodes show, if that is the same.
-pub(crate) fn shown_by_all(nodes: &[Onlooker]) -> Option<Arc<MetadataImage>> {
-    let images: Vec<_> = nodes.iter().map(Onlooker::image).collect();
+pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
+    let images: Vec<_> = nodes.iter().map(Inspector::image).collect();
     let first = images.first().cloned().flatten()?;
     let is_common = images.iter().flatten().all(|image| *image == first);
     is_common.then_some(first)
@@ -127,14 +127,14 @@ pub(crate) fn shown_by_all(nodes: &[Onlooker]) -> Option<Arc<MetadataImage>> {
 
 /// What all nodes show, if that is the same.
 fn common_image(world: &World<'_>) -> Option<Arc<MetadataImage>> {
-    let nodes = onlookers(world);
+    let nodes = inspectors(world);
     shown_by_all(&nodes).filter(|_| nodes.len() == NODES)
 }
 
 pub(crate) fn is_whole(world: &World<'_>) -> bool {
     common_image(world).is_some_and(|image| {
         image.topic_count() > 0
-            && onlookers(world).iter().all(|node| all_vote(node, &image))
+            && inspectors(world).iter().all(|node| all_vote(node, &image))
             && image
                 .topics()
                 .flat_map(|topic| topic.partitions().map(|(_, state)| state))
@@ -143,7 +143,7 @@ pub(crate) fn is_whole(world: &World<'_>) -> bool {
 }
 
 /// Whether every registered directory votes on the metadata, and no other.
-fn all_vote(node: &Onlooker, image: &MetadataImage) -> bool {
+fn all_vote(node: &Inspector, image: &MetadataImage) -> bool {
     let registered = image.brokers().map(|broker| Member {
         node_id: broker.node,
         directory_id: broker.directory_id,
@@ -155,7 +155,7 @@ fn all_vote(node: &Onlooker, image: &MetadataImage) -> bool {
 /// The replicas of every partition, in the order of their nodes.
 fn replicas(world: &World<'_>) -> Vec<Vec<Replica>> {
     let mut all: BTreeMap<(TopicId, PartitionId), Vec<Replica>> = BTreeMap::new();
-    for replica in onlookers(world).iter().flat_map(Onlooker::replicas) {
+    for replica in inspectors(world).iter().flat_map(Inspector::replicas) {
         let key = replica.log.key();
         let key = (key.topic_id, key.partition);
         all.entry(key).or_default().push(replica);

@@ -15,7 +15,7 @@ use chronik_io::fs::{Disk, SimDisk};
 use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
 use chronik_raft::SnapshotLimits;
 use chronik_server::settings::{NodeConfig, Source};
-use chronik_server::{Node, Onlooker, Voter};
+use chronik_server::{Inspector, Node, Voter};
 use chronik_types::{NodeId, Timestamp};
 use tokio::sync::Notify;
 
@@ -188,11 +188,11 @@ impl Machine {
     }
 
     /// What may be seen of its node, if there is one.
-    pub(crate) fn onlooker(&self) -> Option<Onlooker> {
+    pub(crate) fn inspector(&self) -> Option<Inspector> {
         if self.restart_at.is_some() {
             return None;
         }
-        self.host.state().onlooker.clone()
+        self.host.state().inspector.clone()
     }
 }
 
@@ -255,7 +255,7 @@ struct State {
     settings: Vec<(&'static str, &'static str)>,
     /// That of the present node.
     clock: Option<Clock>,
-    onlooker: Option<Onlooker>,
+    inspector: Option<Inspector>,
 }
 
 impl std::fmt::Debug for State {
@@ -279,7 +279,7 @@ impl Host {
             },
             settings: Vec::new(),
             clock: None,
-            onlooker: None,
+            inspector: None,
         };
         Self(Arc::new(Shared {
             plan,
@@ -339,7 +339,7 @@ impl Host {
     /// The number of the incarnation that begins; none while only the machine is on.
     fn begin(&self) -> Option<u64> {
         let mut state = self.state();
-        state.onlooker = None;
+        state.inspector = None;
         if state.is_off {
             return None;
         }
@@ -355,7 +355,7 @@ impl Host {
         };
         match Box::pin(Node::start(self.env(incarnation), self.config())).await {
             Ok(node) => {
-                self.state().onlooker = Some(node.onlooker());
+                self.state().inspector = Some(node.inspector());
                 tokio::select! {
                     biased;
                     () = self.0.stop.notified() => {}

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_io::fs::sim::Fault;
-use chronik_server::Onlooker;
+use chronik_server::Inspector;
 use chronik_types::NodeId;
 use tracing::Level;
 
 use crate::clients::Clients;
-use crate::cluster_scenario::{is_whole, onlookers, shown_by_all};
+use crate::cluster_scenario::{inspectors, is_whole, shown_by_all};
 use crate::machine::{DATA_DIR, Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::world::{Stuck, World};
@@ -155,11 +155,11 @@ impl Nodes<'_, '_> {
     fn until_some<T>(
         &mut self,
         otherwise: &str,
-        look: impl Fn(&[Onlooker]) -> Option<T>,
+        look: impl Fn(&[Inspector]) -> Option<T>,
     ) -> Result<T, Stuck> {
         self.world
-            .until(otherwise, |world| look(&onlookers(world)).is_some())?;
-        look(&onlookers(self.world)).ok_or_else(|| Stuck(otherwise.to_owned()))
+            .until(otherwise, |world| look(&inspectors(world)).is_some())?;
+        look(&inspectors(self.world)).ok_or_else(|| Stuck(otherwise.to_owned()))
     }
 }
 

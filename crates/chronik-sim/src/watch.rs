@@ -35,14 +35,14 @@ impl Watch {
     pub(crate) fn look(&mut self, machines: &[Machine], recorder: &Recorder) {
         let mut all = BTreeMap::new();
         for (at, machine) in machines.iter().enumerate() {
-            let Some(onlooker) = machine.onlooker() else {
+            let Some(inspector) = machine.inspector() else {
                 continue;
             };
             let life = (at, machine.starts);
-            if let Some(image) = onlooker.image() {
+            if let Some(image) = inspector.image() {
                 self.look_at_image(life, &image, machine.name, recorder);
             }
-            for replica in onlooker.replicas() {
+            for replica in inspector.replicas() {
                 self.look_at_replica(life, &replica, machine.name, recorder);
                 let key = replica.log.key();
                 all.insert(((key.topic_id, key.partition), at), replica);
@@ -61,7 +61,7 @@ impl Watch {
             return;
         };
         for ((partition, at), leader) in replicas {
-            let Some(standing) = leader.standing.filter(|standing| standing.leads) else {
+            let Some(status) = leader.status.filter(|status| status.leads) else {
                 continue;
             };
             // What was committed in the other class a power cut may take. A node shows an entry once
@@ -69,10 +69,10 @@ impl Watch {
             let name = &leader.log.key().topic;
             let told = shown(&machines[*at]).map(|image| image.durability(name));
             let in_memory = self.in_memory.entry(*partition).or_default();
-            if [told, Some(leader.log.class())].contains(&Some(Durability::QuorumMemory)) {
+            if [told, Some(leader.log.durability())].contains(&Some(Durability::QuorumMemory)) {
                 *in_memory = leader.log.offsets().log_end.max(*in_memory);
             }
-            if standing.high_watermark <= *in_memory {
+            if status.high_watermark <= *in_memory {
                 continue;
             }
             let topic = image.topic_by_id(partition.0);
@@ -80,8 +80,8 @@ impl Watch {
             // One that was replaced does not know yet who is in sync, and one that the controller has just
             // answered knows it before all others.
             let is_known = |state: &&PartitionRegistration| {
-                state.leader_epoch == standing.leader_epoch
-                    && Some(state.partition_epoch) >= standing.partition_epoch
+                state.leader_epoch == status.leader_epoch
+                    && Some(state.partition_epoch) >= status.partition_epoch
             };
             let Some(state) = state.filter(is_known) else {
                 continue;
@@ -96,11 +96,11 @@ impl Watch {
                     continue;
                 }
                 let durable = replica.log.offsets().durable_end;
-                if durable < standing.high_watermark && self.reported.insert((*partition, *node)) {
+                if durable < status.high_watermark && self.reported.insert((*partition, *node)) {
                     let key = leader.log.key();
                     recorder.violation(format_args!(
                         "I6: {}-{} is committed up to {} on machine {at}, and node {node}, in sync, holds {durable}",
-                        key.topic, key.partition, standing.high_watermark
+                        key.topic, key.partition, status.high_watermark
                     ));
                 }
             }
@@ -149,7 +149,7 @@ impl Watch {
     }
 
     fn look_at_replica(&mut self, life: Life, replica: &Replica, name: &str, recorder: &Recorder) {
-        let Some(now) = replica.standing else { return };
+        let Some(now) = replica.status else { return };
         let key = replica.log.key();
         let partition = (key.topic_id, key.partition);
         let now_at = (now.leader_epoch, now.high_watermark);
@@ -189,7 +189,7 @@ impl Watch {
 }
 
 fn shown(machine: &Machine) -> Option<Arc<MetadataImage>> {
-    machine.onlooker()?.image()
+    machine.inspector()?.image()
 }
 
 /// What the controller has decided about partitions since the image before.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::{
-    CommitPartition, CoordinatorShard, DeleteTopic, FetchTopic, JoinGroup, OffsetCommit,
-    OffsetDelete, OffsetFetch, Reply, Request, Room, Settings, Ticket,
+    CommitPartition, CoordinatorShard, DeleteTopic, FetchTopic, GroupMemory, JoinGroup,
+    OffsetCommit, OffsetDelete, OffsetFetch, Reply, Request, Settings, Ticket,
 };
 use chronik_protocol::Str;
 use chronik_protocol::generated::offset_fetch_response::OffsetFetchResponseGroup;
@@ -371,7 +371,7 @@ fn an_answer_to_offset_fetch_is_bounded() {
 
 #[test]
 fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
-    let room = Arc::new(Room::new(20_000));
+    let room = Arc::new(GroupMemory::new(20_000));
     let settings = Settings {
         room: room.clone(),
         ..Settings::default()
@@ -408,11 +408,14 @@ fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
 
 #[test]
 fn groups_that_were_taken_over_beyond_the_room_commit_and_rebalance() {
-    let within = |room: &Arc<Room>| Settings {
+    let within = |room: &Arc<GroupMemory>| Settings {
         room: room.clone(),
         ..Settings::default()
     };
-    let (ample, tight) = (Arc::new(Room::new(100_000)), Arc::new(Room::new(15_000)));
+    let (ample, tight) = (
+        Arc::new(GroupMemory::new(100_000)),
+        Arc::new(GroupMemory::new(15_000)),
+    );
     let mut bench = Bench::with(within(&ample));
     let mut large = commit("orders", 0, 1);
     large.group = "other".into();

@@ -53,7 +53,7 @@ struct Inner {
 pub(crate) struct Queue {
     inner: Mutex<Inner>,
     work: Notify,
-    room: Notify,
+    space_freed: Notify,
     /// How many entries, in the order they were queued, are durable.
     durable: watch::Sender<u64>,
     pending_bytes_max: u64,
@@ -64,7 +64,7 @@ impl Queue {
         Self {
             inner: Mutex::default(),
             work: Notify::new(),
-            room: Notify::new(),
+            space_freed: Notify::new(),
             durable: watch::Sender::new(0),
             pending_bytes_max,
         }
@@ -169,14 +169,14 @@ impl Queue {
             inner.bytes = inner.bytes.saturating_sub(bytes);
         }
         self.durable.send_replace(durable);
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
     }
 
     /// Called by the writer when it waits for a file, and when it goes on.
-    pub(crate) fn set_pressed(&self, pressed: bool) {
+    pub(crate) fn set_backpressure(&self, pressed: bool) {
         self.lock().pressed = pressed;
         if !pressed {
-            self.room.notify_waiters();
+            self.space_freed.notify_waiters();
         }
     }
 
@@ -190,9 +190,9 @@ impl Queue {
     }
 
     /// Waits until there is room.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_journal_space(&self) {
         loop {
-            let changed = self.room.notified();
+            let changed = self.space_freed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
             if self.has_room() {

@@ -138,7 +138,7 @@ impl Writer {
                 continue;
             }
             // Only a checkpoint can help; its records arrive through the queue.
-            self.shared.queue.set_pressed(true);
+            self.shared.queue.set_backpressure(true);
             self.shared
                 .stats
                 .journal_waits
@@ -152,7 +152,7 @@ impl Writer {
             }
             self.held.extend(self.shared.queue.take());
         }
-        self.shared.queue.set_pressed(false);
+        self.shared.queue.set_backpressure(false);
         Ok(())
     }
 

@@ -121,17 +121,17 @@ impl PartitionLog {
     /// Switches the durability class: everything appended so far is synced and the recovery point
     /// raised to the log end before the first append under the new class. Appends are refused as
     /// busy during the last, short sync.
-    pub async fn set_class(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
+    pub async fn set_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
         let (sender, done) = oneshot::channel();
         let log = Arc::clone(self);
         // A task of its own: taken files must be synced even if the caller goes away.
         spawn_owner(&self.shared.env.exit, "class change", async move {
-            let _ = sender.send(log.switch_class(class).await);
+            let _ = sender.send(log.switch_durability(class).await);
         });
         done.await.map_err(|_| LogError::Closed)?
     }
 
-    async fn switch_class(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
+    async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
         // The journal knows the log then, and its state record cannot wait behind its creation.
         self.shared.queue.flush().await;
         let _alone = self.shared.checkpointing.lock().await;

@@ -3,9 +3,9 @@
 //!
 //! Whoever reads on where a read ended is found by a mark instead of the index: one `pread` for a
 //! consumer that catches up. A read that may wait for the disk asks for what comes next as well.
-//! Much that is in memory need not be read at all: see `loan`.
+//! Much that is in memory need not be read at all: see `region`.
 
-pub(super) mod loan;
+pub(super) mod region;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use super::append::DirOwner;
-use super::read::loan::LENT_TAIL_BYTES_MIN;
+use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, State};
 use crate::batch::{Batches, HEADER_BYTES, headers};

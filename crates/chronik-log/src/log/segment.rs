@@ -53,7 +53,7 @@ pub(super) struct Segment {
     /// Up to where sockets may refer to its pages.
     lent_upto: u64,
     /// Shared with its loans; set by a cut below `lent_upto`.
-    is_void: Option<Arc<AtomicBool>>,
+    is_invalidated: Option<Arc<AtomicBool>>,
 }
 
 /// So much is written back at a time while a segment grows. A checkpoint would otherwise send all of
@@ -83,7 +83,7 @@ impl Segment {
             since_index: 0,
             written_back: 0,
             lent_upto: 0,
-            is_void: None,
+            is_invalidated: None,
         }
     }
 
@@ -251,9 +251,9 @@ impl Segment {
     }
 
     /// Bytes below `upto` are lent. What is returned is set if any that were lent are cut off.
-    pub(super) fn lend(&mut self, upto: u64) -> Arc<AtomicBool> {
+    pub(super) fn register_region(&mut self, upto: u64) -> Arc<AtomicBool> {
         self.lent_upto = self.lent_upto.max(upto);
-        Arc::clone(self.is_void.get_or_insert_default())
+        Arc::clone(self.is_invalidated.get_or_insert_default())
     }
 
     /// The process before this one may have lent any of it.
@@ -268,8 +268,8 @@ impl Segment {
         // Only what is committed is lent, so this takes an unclean election, or a recovery.
         let cut = if size < self.lent_upto {
             self.lent_upto = size;
-            if let Some(is_void) = self.is_void.take() {
-                is_void.store(true, Ordering::SeqCst);
+            if let Some(is_invalidated) = self.is_invalidated.take() {
+                is_invalidated.store(true, Ordering::SeqCst);
             }
             file.cut_sent(size)
         } else {

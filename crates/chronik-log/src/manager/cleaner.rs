@@ -13,7 +13,7 @@ use chronik_io::task::spawn_owner;
 use chronik_types::Instant;
 use tokio::sync::{oneshot, watch};
 
-use crate::config::UpkeepOptions;
+use crate::config::MaintenanceOptions;
 use crate::error::LogError;
 use crate::log::{CleanError, Cleanability, CompactionRun, PartitionLog};
 use crate::shared::Shared;
@@ -23,7 +23,7 @@ use crate::shared::Shared;
 pub(crate) struct Pace {
     shared: Arc<Shared>,
     /// Tells that there may be another rate.
-    upkeep: watch::Receiver<UpkeepOptions>,
+    upkeep: watch::Receiver<MaintenanceOptions>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -31,7 +31,7 @@ impl Pace {
     fn new(shared: &Arc<Shared>, stopped: watch::Receiver<bool>) -> Self {
         Self {
             shared: Arc::clone(shared),
-            upkeep: shared.upkeep_changes(),
+            upkeep: shared.maintenance_changes(),
             stopped,
         }
     }
@@ -57,7 +57,7 @@ impl Pace {
                 // What was to be waited for at the old rate is forgotten.
                 _ = upkeep.changed() => {}
             }
-            shared.queue.room().await;
+            shared.queue.wait_for_journal_space().await;
         };
         let mut stop = stopped.clone();
         tokio::select! {

@@ -98,7 +98,7 @@ impl Remover {
         let Some(file) = open_if_there(&**disk, path, OpenMode::ReadWrite)? else {
             return Ok(());
         };
-        if let Some(back) = self.shared.loans.of(&*file) {
+        if let Some(back) = self.shared.regions.of(&*file) {
             let path = path.to_owned();
             self.lent.spawn(async move {
                 let _ = tokio::time::timeout(LOANS_MAX, back).await;

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
 use chronik_log::{
-    LogConfig, LogError, LogManager, LogManagerOptions, PartitionLog, UpkeepOptions,
+    LogConfig, LogError, LogManager, LogManagerOptions, MaintenanceOptions, PartitionLog,
 };
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, ProducerStamp, RecordIter};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
@@ -306,9 +306,9 @@ async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
 async fn a_map_too_small_for_the_keys_takes_several_passes() {
     let world = RealWorld::new();
     let options = LogManagerOptions {
-        upkeep: UpkeepOptions {
+        upkeep: MaintenanceOptions {
             cleaner_dedupe_bytes: 24 * 20,
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         },
         ..by_hand()
     };
@@ -504,9 +504,9 @@ async fn the_cleaner_comes_by_itself_once_enough_is_dirty() {
 async fn a_compaction_keeps_to_its_bytes_per_second() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
-        upkeep: UpkeepOptions {
+        upkeep: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1000),
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         },
         ..by_hand()
     };
@@ -722,9 +722,9 @@ async fn a_reader_that_a_compaction_overtakes_looks_again() {
 async fn a_stop_ends_a_slow_compaction_and_leaves_nothing_of_it() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
-        upkeep: UpkeepOptions {
+        upkeep: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1000),
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         },
         ..by_hand()
     };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_io::Rng;
 use chronik_io::fs::SimDisk;
-use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog, UpkeepOptions};
+use chronik_log::{LogConfig, LogManager, LogManagerOptions, MaintenanceOptions, PartitionLog};
 use chronik_protocol::Codec;
 use chronik_types::{Durability, Offset};
 use proptest::prelude::*;
@@ -184,9 +184,9 @@ fn agree(partition: usize, moment: &Moment, found: &Moment) -> bool {
 fn tiny() -> LogManagerOptions {
     LogManagerOptions {
         cleaner_enable: false,
-        upkeep: UpkeepOptions {
+        upkeep: MaintenanceOptions {
             cleaner_bytes_per_second: None,
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         },
         journal_first_file_bytes: 64 << 10,
         journal_file_bytes: 96 << 10,
@@ -242,7 +242,7 @@ impl Node {
                     return;
                 };
                 for n in 0..batches {
-                    self.manager.room().await;
+                    self.manager.wait_for_journal_space().await;
                     let fill = vec![n ^ bytes as u8; usize::from(bytes)];
                     let batch = if partition == COMPACTED {
                         keyed_batch(n, records, bytes)

@@ -154,7 +154,7 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
         .unwrap();
     let fill = vec![5; 16 << 10];
     for _ in 0..2048 {
-        manager.room().await;
+        manager.wait_for_journal_space().await;
         append(
             &log,
             batch(

@@ -62,7 +62,7 @@ async fn a_journal_smaller_than_what_passes_through_it_is_recycled() {
         })
         .collect();
     for n in 0..600 {
-        manager.room().await;
+        manager.wait_for_journal_space().await;
         write(&logs[n % 3], 4, &[n as u8; 2000]);
         if n % 5 == 0 {
             tokio::task::yield_now().await;

@@ -338,7 +338,7 @@ async fn a_log_in_memory_class_is_durable_at_once_and_scanned_after_a_stop() {
     drop((manager, log));
     let (manager, log) = world.reopen().await;
     assert_eq!(read_all(&log), before);
-    log.set_class(FSYNC).await.unwrap();
+    log.set_durability(FSYNC).await.unwrap();
     write(&log, 1, b"strong");
     log.durable(Offset::new(9)).await;
     manager.close().await.unwrap();
@@ -360,7 +360,7 @@ async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it(
     let logs: Vec<_> = (0..3).map(|n| create(n).unwrap()).collect();
     let mut written = 0;
     while manager.stats().checkpoints < 3 || manager.stats().checkpoint_lag_bytes > 64 << 10 {
-        manager.room().await;
+        manager.wait_for_journal_space().await;
         write(&logs[written % 3], 1, &[1; 16 << 10]);
         written += 1;
         manager.flush().await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog, UpkeepOptions};
+use chronik_log::{LogConfig, LogManager, LogManagerOptions, MaintenanceOptions, PartitionLog};
 use chronik_protocol::Codec;
 use chronik_types::Durability;
 
@@ -33,9 +33,9 @@ async fn a_compaction_tells_how_far_it_is_and_goes_on_at_the_rate_set_meanwhile(
     let world = SimWorld::new();
     let options = LogManagerOptions {
         cleaner_enable: false,
-        upkeep: UpkeepOptions {
+        upkeep: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1),
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         },
         ..options()
     };
@@ -55,7 +55,7 @@ async fn a_compaction_tells_how_far_it_is_and_goes_on_at_the_rate_set_meanwhile(
         "{running:?}"
     );
     let began = tokio::time::Instant::now();
-    manager.set_upkeep(UpkeepOptions {
+    manager.set_maintenance(MaintenanceOptions {
         cleaner_bytes_per_second: None,
         ..manager.upkeep()
     });
@@ -67,9 +67,9 @@ async fn a_compaction_tells_how_far_it_is_and_goes_on_at_the_rate_set_meanwhile(
 #[tokio::test(start_paused = true)]
 async fn a_shorter_backoff_counts_for_the_wait_under_way() {
     let world = SimWorld::new();
-    let upkeep = UpkeepOptions {
+    let upkeep = MaintenanceOptions {
         cleaner_backoff: Duration::from_secs(24 * 3600),
-        ..UpkeepOptions::default()
+        ..MaintenanceOptions::default()
     };
     let options = LogManagerOptions {
         upkeep,
@@ -79,7 +79,7 @@ async fn a_shorter_backoff_counts_for_the_wait_under_way() {
     let log = dirty_log(&manager);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(log.compaction().last_run, None);
-    manager.set_upkeep(UpkeepOptions {
+    manager.set_maintenance(MaintenanceOptions {
         cleaner_backoff: Duration::from_secs(1),
         ..upkeep
     });
@@ -97,7 +97,7 @@ async fn a_silent_producer_is_forgotten_after_the_time_that_counts_now() {
     append(&log, batch(1, b"a", 5, Some((9, 0, 0)))).unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(log.producers().len(), 1);
-    manager.set_upkeep(UpkeepOptions {
+    manager.set_maintenance(MaintenanceOptions {
         producer_expiration_ms: 59_000,
         ..manager.upkeep()
     });

@@ -306,15 +306,15 @@ fn a_damaged_leader_proposes_the_others_as_long_as_there_are_any() {
 #[test]
 fn whoever_left_the_isr_with_everything_is_company_and_cannot_lead_yet() {
     let mut leader = leader(&[ME], 7, 7, 1);
-    assert!(!leader.is_in_company());
+    assert!(!leader.has_other_complete_replica());
     let mut left = registration(1, &[ME]);
     left.elr = vec![TWO];
     let _ = leader.on_registration(seconds(1), &left, &all);
-    assert!(leader.is_in_company());
+    assert!(leader.has_other_complete_replica());
     assert_eq!(leader.resign(), LeaderEffects::default());
     assert!(!leader.has_resigned());
     let _ = leader.on_registration(seconds(1), &registration(2, &[ME]), &all);
-    assert!(!leader.is_in_company());
+    assert!(!leader.has_other_complete_replica());
 }
 
 #[test]

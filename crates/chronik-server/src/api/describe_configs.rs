@@ -26,7 +26,7 @@ use self::entries::{Entries, Wanted};
 use super::config_resource::{Resource, described, invalid};
 use super::{Context, Handled, Handler, message};
 use crate::settings::broker::BrokerSettings;
-use size_limit::Room;
+use size_limit::SizeLimit;
 
 pub(super) struct DescribeConfigs;
 
@@ -50,7 +50,7 @@ impl Handler for DescribeConfigs {
         };
         let mut answers = Answers {
             entries,
-            room: Room::default(),
+            size_limit: SizeLimit::default(),
             given: BTreeMap::new(),
         };
         let results = request.resources.into_iter().map(|asked| {
@@ -73,14 +73,14 @@ type Keys = Option<Vec<Str>>;
 /// The answers of one request.
 struct Answers<'a> {
     entries: Entries<'a>,
-    room: Room,
+    size_limit: SizeLimit,
     /// Each resource's first answer, and what it was asked for.
     given: BTreeMap<Resource, (Keys, Vec<DescribeConfigsResourceResult>)>,
 }
 
 impl Answers<'_> {
     fn answer(&mut self, asked: &DescribeConfigsResource) -> Found {
-        if self.room.is_used_up() {
+        if self.size_limit.is_used_up() {
             return Err(invalid("Too many configurations for one answer."));
         }
         let own = self.entries.broker.config.node_id;
@@ -91,12 +91,12 @@ impl Answers<'_> {
                     "A resource that appears again must be asked for the same configurations.",
                 ));
             }
-            self.room.take(configs);
+            self.size_limit.take(configs);
             return Ok(configs.clone());
         }
         let wanted = Wanted::new(asked.configuration_keys.as_deref());
         let configs = describe(&self.entries, &resource, &wanted)?;
-        self.room.take(&configs);
+        self.size_limit.take(&configs);
         let given = (asked.configuration_keys.clone(), configs.clone());
         self.given.insert(resource, given);
         Ok(configs)
@@ -162,7 +162,7 @@ mod tests {
         };
         let mut answers = Answers {
             entries,
-            room: Room::default(),
+            size_limit: SizeLimit::default(),
             given: BTreeMap::new(),
         };
         // Two names of one node.

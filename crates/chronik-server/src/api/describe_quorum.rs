@@ -17,7 +17,7 @@ use chronik_protocol::generated::describe_quorum_response::{
 use chronik_types::{ErrorCode, Timestamp, Uuid};
 
 use super::{Context, Handled, Handler, message};
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
 use crate::settings::Endpoint;
 
@@ -163,7 +163,7 @@ fn nodes(quorum: &Quorum) -> Vec<Node> {
     known.into_iter().map(node).collect()
 }
 
-fn image_of(node: &Shared) -> NodeImage {
+fn image_of(node: &Broker) -> NodeImage {
     let age = node.image_age();
     NodeImage {
         node_id: node.config.node_id.get(),

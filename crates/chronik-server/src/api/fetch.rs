@@ -67,7 +67,7 @@ impl Handler for Fetch {
         if outcome.may_be_outdated {
             // The client may have heard of a new topic or leader before this node.
             outcome.release();
-            node.catch_up().await;
+            node.wait_for_read_barrier().await;
             plan.find_again(&context);
             outcome = plan.read(&context).await;
         }
@@ -135,7 +135,7 @@ fn respond(context: &Context, session_id: i32, mut outcome: Outcome) -> Handled<
     context.node.metrics.fetched(outcome.bytes);
     let answers = outcome.answers.iter_mut();
     Handled {
-        loans: answers.map(|answer| answer.loan.take()).collect(),
+        regions: answers.map(|answer| answer.region.take()).collect(),
         response: FetchResponse {
             session_id,
             responses: by_topic(outcome.answers),

@@ -36,9 +36,9 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
 async fn ask_and_park(context: Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     let image = context.node.image();
     let groups = Arc::clone(&context.node.groups);
-    let room = context.room.take();
+    let memory = context.memory.take();
     drop(context);
-    groups.ask(&image, group, request, room).await
+    groups.ask(&image, group, request, memory).await
 }
 
 /// Groups of one request by where they are kept.

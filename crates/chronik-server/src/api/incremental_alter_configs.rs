@@ -18,7 +18,7 @@ use chronik_protocol::generated::incremental_alter_configs_response::{
 use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
 use super::config_resource::{Resource, invalid, resource};
 use super::{Context, Handled, Handler, message};
-use crate::telemetry::log_levels::judge_levels;
+use crate::telemetry::log_levels::validate_levels;
 
 pub(super) struct IncrementalAlterConfigs;
 
@@ -68,7 +68,7 @@ fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, Api
                 return Err(invalid("Error due to duplicate config keys"));
             }
             let wanted = asked.configs.iter().map(level).collect::<Result<_, _>>()?;
-            let changes = judge_levels(&*context.node.log_levels, wanted)?;
+            let changes = validate_levels(&*context.node.log_levels, wanted)?;
             Ok(Change::Loggers(changes))
         }
     }

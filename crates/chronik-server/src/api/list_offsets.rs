@@ -44,7 +44,7 @@ impl Handler for ListOffsets {
         let mut is_outdated = false;
         response.visit_errors(&mut |code| is_outdated |= may_be_outdated(code));
         if is_outdated {
-            context.node.catch_up().await;
+            context.node.wait_for_read_barrier().await;
             response = answer(&context, &request.topics).await;
         }
         response.into()

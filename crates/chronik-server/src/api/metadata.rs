@@ -53,7 +53,7 @@ impl Handler for Metadata {
             };
             wants_all || asked.iter().any(is_it)
         };
-        context.node.elections(is_asked).await;
+        context.node.wait_for_leader_elections(is_asked).await;
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
             image
@@ -204,7 +204,7 @@ fn brokers(
         .into_iter()
         .filter(|broker| {
             !broker.is_fenced
-                || (!wants_all && replication.has_just_left(broker.node))
+                || (!wants_all && replication.is_recently_fenced(broker.node))
                 || (starts && broker.node == me)
         })
         .map(|broker| MetadataResponseBroker {

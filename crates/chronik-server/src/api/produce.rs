@@ -26,10 +26,10 @@ use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::PendingAnswer;
 use super::{Answer, Api, Context, Pending, Refused, decode, encode, message};
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost};
-use crate::replica::validator::{Allowance, AppendRequest, Judge, Rejected};
+use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
 
 pub(super) const API: Api = Api::new(ApiKey::Produce, 3..=13, never);
 
@@ -75,7 +75,7 @@ pub(super) async fn dispatch(
         ..ProduceResponse::default()
     };
     if !writer.refused.is_empty() {
-        writer.is_current = context.node.catch_up().await;
+        writer.is_current = context.node.wait_for_read_barrier().await;
         writer.try_again(&request.topic_data, &mut response.responses);
     }
     let Writer {
@@ -86,7 +86,7 @@ pub(super) async fn dispatch(
         if !hints.is_empty() {
             response.node_endpoints = endpoints(&context, &hints);
         }
-        drop(context.room.take());
+        drop(context.memory.take());
         let elapsed = context.node.env.clock.now().since(started);
         context
             .node
@@ -412,16 +412,16 @@ fn endpoints(context: &Context, hints: &BTreeSet<NodeId>) -> Vec<NodeEndpoint> {
 /// Validates a batch and appends it; the result may still wait for its acks. Decompression is
 /// charged to the request's `allowance`.
 fn append(
-    node: &Shared,
+    node: &Broker,
     allowance: &Allowance,
     request: AppendRequest,
 ) -> Result<Append, Rejected> {
     let partition = node.partition(request.topic, request.partition)?;
     let rules = partition.rules();
     let now = node.env.clock.wall();
-    let validator = Judge {
+    let validator = BatchValidator {
         rules: &rules,
-        room: &node.open_room,
+        budget: &node.decompression_budget,
         allowance,
         partition: partition.name(),
         now: now.as_millis(),
@@ -430,7 +430,7 @@ fn append(
     if node.disk_space.is_reserve_used(now.as_millis()) {
         return Err(Rejected::DiskReserve);
     }
-    node.old_reads.note_write(node.env.clock.now());
+    node.cold_reads.note_write(node.env.clock.now());
     let append = partition
         .append(request.acks, |log, leadership| {
             log.append(chronik_log::AppendAsLeader {

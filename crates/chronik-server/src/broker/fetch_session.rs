@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::Rng;
-use chronik_log::Loan;
+use chronik_log::FileRegion;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchRequest};
 use chronik_protocol::generated::fetch_response::PartitionData;
@@ -34,14 +34,14 @@ pub(crate) struct PartitionAnswer {
     pub(crate) key: FetchKey,
     pub(crate) data: PartitionData,
     /// Its records, if they stay in their file until they are sent; `data` has none then.
-    pub(crate) loan: Option<Loan>,
+    pub(crate) region: Option<FileRegion>,
 }
 
 impl PartitionAnswer {
     /// Bytes of records.
     pub(crate) fn bytes(&self) -> usize {
         let read = self.data.records.as_ref().map_or(0, Bytes::len);
-        self.loan.as_ref().map_or(read, Loan::len)
+        self.region.as_ref().map_or(read, FileRegion::len)
     }
 }
 
@@ -408,7 +408,7 @@ mod tests {
                     PartitionAnswer {
                         key: key.clone(),
                         data,
-                        loan: None,
+                        region: None,
                     }
                 })
                 .collect();
@@ -534,7 +534,7 @@ mod tests {
         let id = full.session.unwrap();
         let mut answers = vec![PartitionAnswer {
             key: full.wanted[1].0.clone(),
-            loan: None,
+            region: None,
             data: PartitionData {
                 records: Some(bytes::Bytes::from_static(b"x")),
                 ..PartitionData::default()

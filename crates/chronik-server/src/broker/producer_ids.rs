@@ -7,7 +7,7 @@ use chronik_controller::{ControllerRequest, ControllerResponse};
 use chronik_types::{ErrorCode, ProducerId};
 use tokio::sync::Mutex;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 
 /// Clients wait for their producer id at most this long, in ms.
 const TIMEOUT_MS: i32 = 30_000;
@@ -21,7 +21,7 @@ pub(crate) struct ProducerIds {
 
 impl ProducerIds {
     /// An id that nobody had before.
-    pub(crate) async fn next(&self, node: &Shared) -> Result<ProducerId, ErrorCode> {
+    pub(crate) async fn next(&self, node: &Broker) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.is_empty() {
             let broker_epoch = node

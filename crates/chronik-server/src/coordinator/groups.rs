@@ -7,13 +7,13 @@ mod report;
 use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
-use chronik_coordinator::{GroupEvent, GroupShard, Reply, Request, Room, Settings};
+use chronik_coordinator::{GroupEvent, GroupMemory, GroupShard, Reply, Request, Settings};
 use chronik_io::Env;
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, PartitionId};
 
 use super::CoordinatorRuntime;
-use super::served_shard::{News, ServedShard};
+use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::manager::ReplicaManager;
 use crate::resources::memory_budget::Reservation;
 use crate::settings::NodeConfig;
@@ -43,7 +43,7 @@ impl GroupCoordinator {
             offset_metadata_max: groups.offset_metadata_bytes_max,
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
-            room: Arc::new(Room::new(bytes)),
+            room: Arc::new(GroupMemory::new(bytes)),
             hash_seed: env.rng.next_u64(),
             ..Settings::default()
         };
@@ -60,10 +60,10 @@ impl GroupCoordinator {
         image: &MetadataImage,
         group: &str,
         request: Request,
-        room: Option<Reservation>,
+        memory: Option<Reservation>,
     ) -> Result<Reply, ErrorCode> {
         let shard = self.place(image, group)?;
-        self.runtime.ask(shard, request, room).await
+        self.runtime.ask(shard, request, memory).await
     }
 
     /// The partition that keeps `group`.
@@ -109,9 +109,9 @@ impl GroupCoordinator {
 impl ServedShard for GroupShard {
     const TOPIC: &'static str = CONSUMER_OFFSETS;
 
-    fn tell(partition: PartitionId, news: News<'_, Self>) {
-        match news {
-            News::Loaded {
+    fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>) {
+        match event {
+            ShardEvent::Loaded {
                 shard,
                 records,
                 known,
@@ -121,22 +121,22 @@ impl ServedShard for GroupShard {
                 let offsets = shard.facts().offsets;
                 tracing::info!(event = "group_shard_loaded", %partition, records, known, unreadable, offsets, ms = took.as_millis(), "consumer groups loaded");
             }
-            News::Abandoned => {
+            ShardEvent::Abandoned => {
                 tracing::info!(event = "group_shard_abandoned", %partition, "these groups are not coordinated here");
             }
-            News::Unusable { offset } => {
+            ShardEvent::Unusable { offset } => {
                 tracing::error!(event = "group_shard_unusable", %partition, %offset, "this replica of the log of consumer groups is damaged and others are whole: one of those is to coordinate its groups");
             }
-            News::Unread { offset, error } => {
+            ShardEvent::Unread { offset, error } => {
                 tracing::error!(event = "group_shard_unread", %partition, %offset, %error, "the log of consumer groups cannot be read; it is tried again");
             }
-            News::Damaged { offset, next } => {
+            ShardEvent::Damaged { offset, next } => {
                 tracing::error!(event = "group_shard_damaged", %partition, %offset, %next, "a part of the log of consumer groups is damaged and passed over: a group may go on at an older offset");
             }
-            News::Unreadable { error } => {
+            ShardEvent::Unreadable { error } => {
                 tracing::warn!(event = "group_record_unreadable", %partition, %error, "a record of consumer groups is passed over");
             }
-            News::AppendFailed { reason } => {
+            ShardEvent::AppendFailed { reason } => {
                 tracing::warn!(event = "group_append_failed", %partition, ?reason, "what groups decided could not be stored and is taken back");
             }
         }

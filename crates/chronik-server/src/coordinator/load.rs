@@ -19,7 +19,7 @@ use chronik_protocol::{BatchIter, RecordIter};
 use chronik_types::{LeaderEpoch, Offset};
 use tokio::sync::oneshot;
 
-use super::served_shard::{News, ServedShard};
+use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::partition::{FetchWaiter, Partition, PartitionError, Positions};
 
 /// Bytes that are read and taken over at once.
@@ -93,15 +93,15 @@ pub(super) async fn load<S: ServedShard>(
             Ok(()) => continue,
             // Once one of those leads, this ends; if they go for good, the damage is passed over.
             Err(Stopped::Damaged) => {
-                S::tell(partition.partition, News::Unusable { offset: at });
+                S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
             }
             Err(Stopped::Unread(ReadError::File(error))) => {
-                let news = News::Unread {
+                let event = ShardEvent::Unread {
                     offset: at,
                     error: &error,
                 };
-                S::tell(partition.partition, news);
+                S::log_event(partition.partition, event);
             }
             // A leader goes on behind damage, and nobody cuts its log: another one leads now.
             Err(Stopped::Unread(
@@ -296,7 +296,7 @@ impl<S: ServedShard> Loaded<S> {
 
     /// Nothing is passed over that another replica still has.
     fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
-        if partition.is_led_in_company() {
+        if partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);
         }
         self.damaged_from.get_or_insert(at);
@@ -310,7 +310,7 @@ impl<S: ServedShard> Loaded<S> {
         };
         self.damaged += 1;
         if self.damaged <= REPORTED_MAX {
-            S::tell(partition.partition, News::Damaged { offset, next });
+            S::log_event(partition.partition, ShardEvent::Damaged { offset, next });
         }
     }
 
@@ -342,7 +342,7 @@ impl<S: ServedShard> Loaded<S> {
     fn refuse(&mut self, partition: &Partition, error: &dyn std::fmt::Display) {
         self.unreadable += 1;
         if self.unreadable <= REPORTED_MAX {
-            S::tell(partition.partition, News::Unreadable { error });
+            S::log_event(partition.partition, ShardEvent::Unreadable { error });
         }
     }
 }

@@ -14,11 +14,11 @@ pub(super) trait ServedShard: CoordinatorShard {
 
     /// Writes a line of the node's log about the shard of a partition: what an operator can do
     /// about it depends on what is coordinated.
-    fn tell(partition: PartitionId, news: News<'_, Self>);
+    fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>);
 }
 
 /// What there is to tell of a shard.
-pub(super) enum News<'a, S> {
+pub(super) enum ShardEvent<'a, S> {
     /// It is served here from now on.
     Loaded {
         shard: &'a S,

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::LoadFacts;
 use super::load::load;
-use super::served_shard::{News, ServedShard};
+use super::served_shard::{ServedShard, ShardEvent};
 use super::warm::Warm;
 use crate::replica::partition::{
     Committed, LeadershipLost, Partition, PartitionError, ProduceError,
@@ -96,19 +96,19 @@ impl<S: ServedShard> ShardTask<S> {
         let loaded = load(&self.env.clock, &self.partition, self.settings, warm).await;
         let partition = self.partition.partition;
         let Some(loaded) = loaded else {
-            S::tell(partition, News::Abandoned);
+            S::log_event(partition, ShardEvent::Abandoned);
             return;
         };
         let took = self.env.clock.now().since(started);
         if loaded.records > 0 {
-            let news = News::Loaded {
+            let event = ShardEvent::Loaded {
                 shard: &loaded.shard,
                 records: loaded.records,
                 known,
                 unreadable: loaded.unreadable,
                 took,
             };
-            S::tell(partition, news);
+            S::log_event(partition, event);
         }
         let mut serving = Serving {
             shard: loaded.shard,
@@ -213,12 +213,12 @@ impl<S: ServedShard> Serving<S> {
     fn obey(&mut self, command: Command<S>) {
         let now = self.now();
         match command {
-            Command::Ask(request, respond, room) => {
+            Command::Ask(request, respond, memory) => {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket += 1;
                 self.asked.insert(ticket, respond);
                 let decision = self.shard.handle(now, *request, ticket);
-                drop(room);
+                drop(memory);
                 self.carry_out(now, decision);
             }
             Command::TopicsDeleted(topics) => {
@@ -252,8 +252,8 @@ impl<S: ServedShard> Serving<S> {
         let (outcome, committed) = match appended {
             Ok(committed) => (Ok(()), committed),
             Err(failed) => {
-                let news = News::AppendFailed { reason: failed };
-                S::tell(self.partition.partition, news);
+                let event = ShardEvent::AppendFailed { reason: failed };
+                S::log_event(self.partition.partition, event);
                 (Err(failed), None)
             }
         };

@@ -9,9 +9,9 @@ use chronik_coordinator::{
 };
 use chronik_types::{BrokerEpoch, Instant, Offset, TopicName, Uuid};
 
-use super::served_shard::News;
+use super::served_shard::ShardEvent;
 use super::*;
-use crate::replica::replication::wire::Held;
+use crate::replica::replication::wire::FollowerOffsets;
 use crate::testing;
 
 const NODE: NodeId = NodeId::new(1);
@@ -92,7 +92,7 @@ impl CoordinatorShard for Counter {
 impl ServedShard for Counter {
     const TOPIC: &'static str = "__counters";
 
-    fn tell(_: PartitionId, _: News<'_, Self>) {}
+    fn log_event(_: PartitionId, _: ShardEvent<'_, Self>) {}
 }
 
 struct Node {
@@ -220,13 +220,14 @@ async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_
         answer = &mut asked => panic!("{answer:?}, and the other replica lacks it"),
         () = appended => {}
     }
-    let copied = Held {
+    let copied = FollowerOffsets {
         log_start: Offset::ZERO,
         log_end: end,
         durable_end: Some(end),
         high_watermark: Offset::ZERO,
     };
     let (broker_epoch, epoch) = (BrokerEpoch::new(2), LeaderEpoch::new(2));
-    held.on_copied(OTHER, broker_epoch, epoch, &copied).unwrap();
+    held.on_follower_offsets(OTHER, broker_epoch, epoch, &copied)
+        .unwrap();
     assert_eq!(asked.await, Ok(Ok(6)));
 }

@@ -18,7 +18,7 @@ use chronik_log::Progress;
 
 use tokio::task::JoinSet;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
 use crate::settings::Endpoint;
 use crate::telemetry::health::{Health, Stage};
@@ -28,7 +28,7 @@ use crate::telemetry::health::{Health, Stage};
 pub(crate) struct Pages {
     pub(crate) health: Health,
     pub(crate) recovery: Arc<Progress>,
-    pub(crate) node: Arc<OnceLock<Arc<Shared>>>,
+    pub(crate) node: Arc<OnceLock<Arc<Broker>>>,
 }
 
 /// The routes.

@@ -23,7 +23,7 @@ use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::task;
 
 use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
@@ -63,7 +63,7 @@ impl End {
 
 /// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
 /// the budget is used up, new clients wait in the kernel's backlog.
-pub(crate) async fn accept(node: Arc<Shared>, listener: TcpListener, name: Arc<str>) {
+pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<str>) {
     loop {
         let charge = node
             .connection_budget
@@ -100,7 +100,7 @@ pub(crate) async fn accept(node: Arc<Shared>, listener: TcpListener, name: Arc<s
 }
 
 /// Serves a connection until it ends. `_charge` is the connection's own share of the budget.
-async fn serve(node: Arc<Shared>, socket: TcpStream, info: ConnectionInfo, _charge: Reservation) {
+async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _charge: Reservation) {
     // Replies are written whole; waiting for more to send would only delay them.
     let _ = socket.set_nodelay(true);
     let (read, write) = socket.into_split();
@@ -142,7 +142,7 @@ struct Connection {
     reader: FrameReader,
     writer: ReplyWriter,
     info: Arc<ConnectionInfo>,
-    node: Arc<Shared>,
+    node: Arc<Broker>,
     /// Replies of produce requests in progress, oldest first.
     pending: VecDeque<PendingAnswer>,
 }

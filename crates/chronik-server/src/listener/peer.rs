@@ -25,13 +25,13 @@ use crate::metadata::controller_runtime::ControllerQueue;
 use crate::metadata::formation::Formation;
 use crate::metadata::membership;
 use crate::metadata::quorum;
-use crate::peer::connection_limits::{Nodes, Stranger, Strangers};
+use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
-use crate::peer::handshake::{self, HelloError};
-use crate::peer::{Class, Identity, Key, Peers, Secret};
+use crate::peer::handshake::{self, HandshakeError};
+use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::replication::follower_session;
-use crate::telemetry::log_once::LastRefused;
+use crate::telemetry::log_once::LogOnce;
 
 /// Requests of a control connection that may be unanswered.
 const IN_FLIGHT: usize = 256;
@@ -67,10 +67,13 @@ impl Services {
 /// Accepts for ever. Its connections end with it.
 pub(crate) async fn accept(services: Services, listener: TcpListener) {
     let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (strangers, nodes) = (Strangers::default(), Arc::<Nodes>::default());
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (strangers, nodes) = (
+        UnauthenticatedConnections::default(),
+        Arc::<Nodes>::default(),
+    );
     let (_running, ended) = watch::channel(());
-    let told = Arc::<LastRefused<IpAddr>>::default();
+    let told = Arc::<LogOnce<IpAddr>>::default();
     loop {
         let permit = Arc::clone(&unproven).acquire_owned().await;
         let permit = permit.expect("nobody closes it");
@@ -88,16 +91,17 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
             // Whoever is a node comes again. Not a line for each: there may be many.
             continue;
         };
-        let (services, room, mut ended) = (services.clone(), Arc::clone(&room), ended.clone());
+        let (services, permits, mut ended) =
+            (services.clone(), Arc::clone(&permits), ended.clone());
         let (nodes, told) = (Arc::clone(&nodes), Arc::clone(&told));
         let connection = async move {
             let served = tokio::select! {
-                served = serve(&services, socket, (permit, stranger), &room, &nodes) => served,
+                served = serve(&services, socket, (permit, stranger), &permits, &nodes) => served,
                 _ = ended.changed() => return,
             };
             match served {
-                Ok(()) | Err(HelloError::Io(_)) => {}
-                Err(error) if told.is_news(peer.ip(), error.to_string()) => {
+                Ok(()) | Err(HandshakeError::Io(_)) => {}
+                Err(error) if told.should_log(peer.ip(), error.to_string()) => {
                     tracing::warn!(event = "stranger_refused", %peer, %error, "a connection from no node of this cluster");
                 }
                 Err(_) => {}
@@ -112,37 +116,37 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
 async fn serve(
     services: &Services,
     mut socket: TcpStream,
-    unproven: (OwnedSemaphorePermit, Stranger),
-    room: &Semaphore,
+    unproven: (OwnedSemaphorePermit, UnauthenticatedSlot),
+    permits: &Semaphore,
     nodes: &Nodes,
-) -> Result<(), HelloError> {
+) -> Result<(), HandshakeError> {
     let _ = socket.set_nodelay(true);
     let me = services.identity();
-    let (peer, class) =
+    let (peer, channel) =
         handshake::welcome(&mut socket, me, &services.secret, &services.rng).await?;
     drop(unproven);
-    let full = || HelloError::Refused("too many connections of nodes".to_owned());
-    let _place = room.try_acquire().map_err(|_| full())?;
-    let replaced = nodes.admit(peer.member, class);
-    tracing::debug!(event = "node_connected", node = %peer.member.node_id, ?class, "a node connected");
+    let full = || HandshakeError::Refused("too many connections of nodes".to_owned());
+    let _place = permits.try_acquire().map_err(|_| full())?;
+    let replaced = nodes.admit(peer.member, channel);
+    tracing::debug!(event = "node_connected", node = %peer.member.node_id, ?channel, "a node connected");
     services.peers.note_begun(peer.member.node_id);
     let (reader, writer) = socket.into_split();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
     let ended = tokio::select! {
-        ended = read(services, peer, class, reader, answers) => ended,
+        ended = read(services, peer, channel, reader, answers) => ended,
         ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
     };
     services.peers.note_ended(peer.member.node_id);
-    if class == Class::Heartbeat {
+    if channel == Channel::Heartbeat {
         let raft = services.raft.clone();
         tokio::spawn(async move { raft.leader_lost(peer.member).await });
     }
-    if class == Class::Control && services.raft.leadership().borrow().is_local {
+    if channel == Channel::Control && services.raft.leadership().borrow().is_local {
         services.sessions.suspect(peer.member.node_id);
     }
-    ended.map_err(HelloError::from)
+    ended.map_err(HandshakeError::from)
 }
 
 async fn write(mut writer: OwnedWriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
@@ -155,19 +159,19 @@ async fn write(mut writer: OwnedWriteHalf, mut outbox: mpsc::Receiver<Reply>) ->
 async fn read(
     services: &Services,
     peer: Identity,
-    class: Class,
+    channel: Channel,
     mut reader: OwnedReadHalf,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
-    if class == Class::Copies {
+    if channel == Channel::Replication {
         return copy(services, peer, reader, answers).await;
     }
-    let room = Arc::new(Semaphore::new(IN_FLIGHT));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     loop {
         let request = frame::read_request(&mut reader).await?;
         let correlation = request.correlation;
-        if class == Class::Control {
-            let permit = Arc::clone(&room).acquire_owned().await;
+        if channel == Channel::Control {
+            let permit = Arc::clone(&permits).acquire_owned().await;
             let (services, answers) = (services.clone(), answers.clone());
             task::spawn_isolated(
                 async move {
@@ -231,7 +235,7 @@ async fn copy(
     let receive = async {
         loop {
             let request = frame::read_request(&mut reader).await?;
-            if Key::from_code(request.key) != Some(Key::Copy) {
+            if PeerApiKey::from_code(request.key) != Some(PeerApiKey::ReplicaFetch) {
                 let what = unexpected(&request);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
@@ -273,7 +277,7 @@ async fn copy(
 }
 
 async fn metadata(services: &Services, request: Request) -> Result<Bytes, String> {
-    let Some(Key::Raft(kind)) = Key::from_code(request.key) else {
+    let Some(PeerApiKey::Raft(kind)) = PeerApiKey::from_code(request.key) else {
         return Err(unexpected(&request));
     };
     if services.cluster_id.borrow().is_none() {
@@ -287,12 +291,12 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
     let body = &request.body[..];
     let ours = *services.cluster_id.borrow();
     let is_other = peer.cluster_id.is_some() && peer.cluster_id != ours;
-    match Key::from_code(request.key) {
-        Some(Key::Introduce) => {
+    match PeerApiKey::from_code(request.key) {
+        Some(PeerApiKey::Introduce) => {
             let answered = services.formation.answer_introduction(body);
             answered.map_err(|error| error.to_string())
         }
-        Some(Key::Form) => {
+        Some(PeerApiKey::Form) => {
             // What is accepted is accepted whole, whether anybody still waits for it or not.
             let (formation, body) = (services.formation.clone(), request.body.clone());
             let accepted = tokio::spawn(async move { formation.answer_form(&body).await });
@@ -300,11 +304,11 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         }
         // Two clusters may have the same secret, and an address may have changed hands.
         Some(_) if is_other => Err("this node belongs to another cluster".to_owned()),
-        Some(Key::Submit) => {
+        Some(PeerApiKey::Submit) => {
             let answered = controller_client::answer(&services.controller, body).await;
             answered.map_err(|error| error.to_string())
         }
-        Some(Key::Heartbeat) => {
+        Some(PeerApiKey::Heartbeat) => {
             let mut reader = Reader::new(body);
             let broker_epoch = reader.u64().map_err(|error| error.to_string())?;
             if !services.raft.leadership().borrow().is_local {
@@ -320,12 +324,12 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
                 false => Bytes::new(),
             })
         }
-        Some(Key::Join) => {
+        Some(PeerApiKey::Join) => {
             let joined = membership::answer_join(&services.raft, &services.peers, body);
             joined.await
         }
-        Some(Key::DescribeQuorum) => quorum::answer(&services.raft, &services.peers),
-        Some(Key::Raft(_) | Key::Copy) | None => Err(unexpected(&request)),
+        Some(PeerApiKey::DescribeQuorum) => quorum::answer(&services.raft, &services.peers),
+        Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch) | None => Err(unexpected(&request)),
     }
 }
 

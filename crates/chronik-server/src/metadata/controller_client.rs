@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::controller_runtime::{ControllerQueue, submit};
-use crate::peer::{Class, Key, Peers};
+use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How often a request follows a leadership that moves.
 const HOPS_MAX: usize = 3;
@@ -127,7 +127,7 @@ impl ControllerClient {
         let unknown = ControllerError::NotController { leader: None };
         let call = self
             .peers
-            .call(leader, address, Class::Control, Key::Submit, body);
+            .call(leader, address, Channel::Control, PeerApiKey::Submit, body);
         let mut leadership = self.raft.leadership();
         let replaced = leadership.wait_for(|now| now.leader.is_some_and(|m| m.node_id != leader));
         let answered = tokio::select! {
@@ -164,15 +164,15 @@ impl ControllerClient {
             return Heard::No;
         };
         let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
-        let (class, key) = (Class::Control, Key::Heartbeat);
-        let call = self.peers.call(leader, &address, class, key, body);
+        let (channel, key) = (Channel::Control, PeerApiKey::Heartbeat);
+        let call = self.peers.call(leader, &address, channel, key, body);
         match tokio::time::timeout(HEARTBEAT_MAX, call).await {
             Ok(Ok(answer)) if answer == REPLACED => Heard::Replaced,
             Ok(Ok(_)) => Heard::Yes,
             Ok(Err(_)) => Heard::No,
             Err(_) => {
                 // What else was asked there would wait for nothing either.
-                self.peers.hang_up(leader, class);
+                self.peers.hang_up(leader, channel);
                 Heard::No
             }
         }

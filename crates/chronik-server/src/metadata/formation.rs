@@ -38,10 +38,10 @@ use crate::metadata::broker_sessions::PAUSE;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::metadata::membership::{Join, Joined};
 use crate::metadata::quorum::{UNHEARD_MAX, address_of};
-use crate::peer::{Class, Key, Peers};
+use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::resources::data_dir::{DataDir, Membership};
 use crate::settings::NodeConfig;
-use crate::settings::{ANYBODY, Voter};
+use crate::settings::{ANY_NODE, Voter};
 use messages::{Form, Introduction};
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -130,7 +130,7 @@ impl Formation {
         let is_listed = voters.iter().any(|v| v.node_id == me);
         let forms = is_listed && part.join.is_empty();
         let of_cluster = part.join.into_iter().map(|address| Voter {
-            node_id: ANYBODY,
+            node_id: ANY_NODE,
             address,
         });
         let mut others: Vec<_> = of_cluster.collect();
@@ -390,17 +390,17 @@ impl Formation {
         let own = Bytes::from(self.introduction().encode());
         let asked: Vec<_> = others
             .iter()
-            .map(|voter| (voter, self.call(voter, Key::Introduce, own.clone())))
+            .map(|voter| (voter, self.call(voter, PeerApiKey::Introduce, own.clone())))
             .collect();
         let (mut known, mut missing) = (Vec::new(), Vec::new());
         for (voter, answer) in asked {
             let answer = tokio::time::timeout(ANSWER_MAX, answer).await;
             if answer.is_err() {
                 // It takes no decision and no disk: the connection is dead, whatever TCP believes.
-                self.peers.hang_up(voter.node_id, Class::Control);
+                self.peers.hang_up(voter.node_id, Channel::Control);
             }
             let heard = answer.ok().and_then(Result::ok);
-            let is_meant = |node| voter.node_id == node || voter.node_id == ANYBODY;
+            let is_meant = |node| voter.node_id == node || voter.node_id == ANY_NODE;
             match heard.map(|bytes| Introduction::decode(&bytes)) {
                 Some(Ok(other)) if is_meant(other.member.node_id) => known.push((voter, other)),
                 _ => missing.push(voter.clone()),
@@ -409,9 +409,9 @@ impl Formation {
         (known, missing)
     }
 
-    fn call(&self, voter: &Voter, key: Key, body: Bytes) -> TransportFuture {
+    fn call(&self, voter: &Voter, key: PeerApiKey, body: Bytes) -> TransportFuture {
         self.peers
-            .call(voter.node_id, &voter.address, Class::Control, key, body)
+            .call(voter.node_id, &voter.address, Channel::Control, key, body)
     }
 
     /// There is a cluster already: this empty directory belongs to it from now on, and asks to be
@@ -437,7 +437,7 @@ impl Formation {
             broker_epoch: *self.broker_epoch.borrow(),
             is_forwarded: false,
         };
-        let asked = self.call(voter, Key::Join, join.encode());
+        let asked = self.call(voter, PeerApiKey::Join, join.encode());
         match tokio::time::timeout(JOIN_MAX, asked).await {
             Ok(Ok(answer)) => match Joined::decode(&answer) {
                 Joined::Member => Waiting::ForLog,
@@ -476,7 +476,7 @@ impl Formation {
         let body = Bytes::from(form.encode());
         let asked: Vec<_> = there
             .iter()
-            .map(|(voter, _)| (*voter, self.call(voter, Key::Form, body.clone())))
+            .map(|(voter, _)| (*voter, self.call(voter, PeerApiKey::Form, body.clone())))
             .collect();
         // This voter's own choice is an acceptance.
         let (mut accepted, mut missed) = (1, None);

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use crate::metadata::controller_client::REPLACED;
 use crate::metadata::quorum::UNHEARD_MAX;
-use crate::peer::{Class, Key, Peers};
+use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// A learner votes once it has all but so many entries; they reach it while it is made a voter.
 const BEHIND_MAX: u64 = 100;
@@ -154,8 +154,8 @@ pub(crate) async fn answer_join(
         is_forwarded: true,
         ..join
     };
-    let (class, key) = (Class::Control, Key::Join);
-    let answered = peers.call(leader.node_id, &address, class, key, body.encode());
+    let (channel, key) = (Channel::Control, PeerApiKey::Join);
+    let answered = peers.call(leader.node_id, &address, channel, key, body.encode());
     answered.await.map_err(|error| error.to_string())
 }
 

@@ -22,7 +22,7 @@ use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
 use chronik_types::{LogIndex, NodeId};
 
-use crate::peer::{Class, Key, Peers};
+use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long a leader is looked for, and waited for.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -168,10 +168,10 @@ impl QuorumClient {
     async fn ask(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
         let known = state.members.iter().find(|known| known.member == leader)?;
         let address = address_of(known, &self.peers);
-        let (class, key) = (Class::Control, Key::DescribeQuorum);
+        let (channel, key) = (Channel::Control, PeerApiKey::DescribeQuorum);
         let call = self
             .peers
-            .call(leader.node_id, &address, class, key, Bytes::new());
+            .call(leader.node_id, &address, channel, key, Bytes::new());
         let answered = call.await.map_err(|error| error.to_string());
         let told = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
         told.inspect_err(|error| {

@@ -16,7 +16,7 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// See the module's documentation.
-pub(crate) struct CatchUp {
+pub(crate) struct ReadBarrier {
     clock: Clock,
     last: Mutex<Last>,
 }
@@ -29,7 +29,7 @@ struct Last {
     caught_up: bool,
 }
 
-impl CatchUp {
+impl ReadBarrier {
     pub(crate) fn new(clock: Clock) -> Self {
         Self {
             clock,
@@ -37,15 +37,15 @@ impl CatchUp {
         }
     }
 
-    /// Returns once a `catch_up` has ended that began after this was called, the caller's or another's, and
+    /// Returns once a `wait_for_read_barrier` has ended that began after this was called, the caller's or another's, and
     /// whether that succeeded. It is to be awaited without a break: whoever it is the turn of keeps the
     /// others waiting.
-    pub(crate) async fn join(&self, catch_up: impl Future<Output = bool>) -> bool {
+    pub(crate) async fn join(&self, wait_for_read_barrier: impl Future<Output = bool>) -> bool {
         let came = self.clock.now();
         let mut last = self.last.lock().await;
         if came >= last.done {
             let began = self.clock.now();
-            let ended = tokio::time::timeout(TIME_MAX, catch_up).await;
+            let ended = tokio::time::timeout(TIME_MAX, wait_for_read_barrier).await;
             *last = Last {
                 done: match ended {
                     Ok(_) => began,
@@ -69,18 +69,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn all_who_come_while_one_catches_up_do_so_together() {
-        let catch_up = Arc::new(CatchUp::new(Clock::real()));
+        let wait_for_read_barrier = Arc::new(ReadBarrier::new(Clock::real()));
         let times = Arc::new(AtomicUsize::new(0));
         let mut requests = JoinSet::new();
         for _ in 0..100 {
-            let (catch_up, times) = (Arc::clone(&catch_up), Arc::clone(&times));
+            let (wait_for_read_barrier, times) =
+                (Arc::clone(&wait_for_read_barrier), Arc::clone(&times));
             requests.spawn(async move {
                 let ask = async {
                     times.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     true
                 };
-                assert!(catch_up.join(ask).await);
+                assert!(wait_for_read_barrier.join(ask).await);
             });
         }
         requests.join_all().await;
@@ -90,11 +91,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_one_has_waited_in_vain_nobody_does_for_a_while() {
         let clock = Clock::real();
-        let catch_up = CatchUp::new(clock.clone());
-        assert!(!catch_up.join(std::future::pending()).await);
+        let wait_for_read_barrier = ReadBarrier::new(clock.clone());
+        assert!(!wait_for_read_barrier.join(std::future::pending()).await);
         let gave_up = clock.now();
-        assert!(!catch_up.join(async { true }).await);
+        assert!(!wait_for_read_barrier.join(async { true }).await);
         clock.sleep_until(gave_up + PAUSE).await;
-        assert!(catch_up.join(async { true }).await);
+        assert!(wait_for_read_barrier.join(async { true }).await);
     }
 }

@@ -9,7 +9,7 @@ use std::io;
 
 use chronik_io::net::{OwnedWriteHalf, send_file};
 use chronik_io::task;
-use chronik_log::Loan;
+use chronik_log::FileRegion;
 use chronik_protocol::Rope;
 use tokio::io::AsyncWriteExt;
 
@@ -24,7 +24,7 @@ pub(crate) struct Reply {
     /// What goes first.
     pub(crate) rope: Rope,
     /// Then each loan, none of them empty, and what stands behind it.
-    pub(crate) loans: VecDeque<(Loan, Rope)>,
+    pub(crate) regions: VecDeque<(FileRegion, Rope)>,
 }
 
 /// What came of [`Reply::send`].
@@ -37,56 +37,56 @@ pub(super) enum Sent {
 
 impl Reply {
     pub(crate) fn len(&self) -> usize {
-        let loans = self.loans.iter();
-        let behind = loans.map(|(loan, rope)| loan.len() + rope.len());
+        let regions = self.regions.iter();
+        let behind = regions.map(|(region, rope)| region.len() + rope.len());
         self.rope.len() + behind.sum::<usize>()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.rope.is_empty() && self.loans.is_empty()
+        self.rope.is_empty() && self.regions.is_empty()
     }
 
     /// Sends as much as the socket takes at once, as soon as it takes any. Cancel-safe.
     pub(super) async fn send(&mut self, socket: &mut OwnedWriteHalf) -> io::Result<Sent> {
-        let Some((loan, _)) = self.loans.front().filter(|_| self.rope.is_empty()) else {
+        let Some((region, _)) = self.regions.front().filter(|_| self.rope.is_empty()) else {
             return match socket.write_buf(&mut self.rope).await? {
                 0 => Err(io::ErrorKind::WriteZero.into()),
                 _ => Ok(Sent::Some),
             };
         };
-        let ((file, position), len) = (loan.place(), loan.len().min(SEND_BYTES_MAX));
-        let Some(sent) = send_file(socket, file, position, len, || loan.is_good()).await? else {
+        let ((file, position), len) = (region.place(), region.len().min(SEND_BYTES_MAX));
+        let Some(sent) = send_file(socket, file, position, len, || region.is_valid()).await? else {
             return Ok(Sent::MustRead);
         };
-        if !loan.is_good() {
+        if !region.is_valid() {
             // Cut while it was sent: the read says so and ends the connection. That is too late only
             // if these were the frame's last bytes, as they can be below Fetch v12.
             return Ok(Sent::MustRead);
         }
-        self.advance_loan(sent);
+        self.advance_region(sent);
         Ok(Sent::Some)
     }
 
     /// Brings the next records into memory. After an error the frame cannot be completed.
     pub(super) async fn read(&mut self) -> io::Result<()> {
-        if let Some(loan) = self.loans.front().map(|(loan, _)| loan.clone()) {
-            let bytes = task::blocking(move || loan.read(READ_BYTES_MAX)).await?;
+        if let Some(region) = self.regions.front().map(|(region, _)| region.clone()) {
+            let bytes = task::blocking(move || region.read(READ_BYTES_MAX)).await?;
             let len = bytes.len();
             self.rope.push(bytes);
-            self.advance_loan(len);
+            self.advance_region(len);
         }
         Ok(())
     }
 
-    fn advance_loan(&mut self, bytes: usize) {
-        let Some((mut loan, behind)) = self.loans.pop_front() else {
+    fn advance_region(&mut self, bytes: usize) {
+        let Some((mut region, behind)) = self.regions.pop_front() else {
             return;
         };
-        loan.advance(bytes);
-        if loan.is_empty() {
+        region.advance(bytes);
+        if region.is_empty() {
             behind.into_iter().for_each(|chunk| self.rope.push(chunk));
         } else {
-            self.loans.push_front((loan, behind));
+            self.regions.push_front((region, behind));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! How a node's memory for clients is shared out.
 
-use crate::replica::validator::OpenRoom;
+use crate::replica::validator::DecompressionBudget;
 use crate::resources::memory_budget::Budget;
 use crate::settings::NodeConfig;
 
@@ -14,7 +14,7 @@ pub(super) struct Budgets {
     /// Large enough, by default, for 5,000 connections and what they leave unread.
     pub(super) connections: Budget,
     /// For opening batches.
-    pub(super) open_room: OpenRoom,
+    pub(super) decompression_budget: DecompressionBudget,
     /// As much again as all of these: what groups have committed stays.
     pub(super) groups: usize,
 }
@@ -30,7 +30,7 @@ pub(super) fn budgets(config: &NodeConfig) -> Budgets {
         requests: Budget::new(part * 6),
         replies: Budget::new(part * 5),
         connections: Budget::new((part * 3).max(1 << 20)),
-        open_room: OpenRoom::new(part * 2),
+        decompression_budget: DecompressionBudget::new(part * 2),
         groups: total,
     }
 }

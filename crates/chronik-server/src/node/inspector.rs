@@ -10,13 +10,13 @@ use chronik_log::PartitionLog;
 use chronik_raft::{Leadership, Member};
 use tokio::sync::watch;
 
-use crate::broker::Shared;
-use crate::replica::partition::Standing;
+use crate::broker::Broker;
+use crate::replica::partition::ReplicaStatus;
 
 /// See the module's documentation. Cheap to clone.
 #[derive(Clone)]
-pub struct Onlooker {
-    node: Weak<Shared>,
+pub struct Inspector {
+    node: Weak<Broker>,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -26,11 +26,11 @@ pub struct Replica {
     /// Its log, which says whose it is.
     pub log: Arc<PartitionLog>,
     /// `None` between two roles.
-    pub standing: Option<Standing>,
+    pub status: Option<ReplicaStatus>,
 }
 
-impl Onlooker {
-    pub(crate) fn new(node: &Arc<Shared>, leadership: watch::Receiver<Leadership>) -> Self {
+impl Inspector {
+    pub(crate) fn new(node: &Arc<Broker>, leadership: watch::Receiver<Leadership>) -> Self {
         Self {
             node: Arc::downgrade(node),
             leadership,
@@ -77,7 +77,7 @@ impl Onlooker {
     pub fn replicas(&self) -> Vec<Replica> {
         let held = self.node.upgrade().map(|node| node.replicas.all());
         let replica = |partition: Arc<crate::replica::partition::Partition>| Replica {
-            standing: partition.standing(),
+            status: partition.status(),
             log: Arc::clone(&partition.log),
         };
         held.into_iter().flatten().map(replica).collect()

@@ -58,7 +58,7 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
         .collect()
 }
 
-pub(super) fn tell_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
+pub(super) fn log_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
     for (listener, address) in config.listeners.iter().zip(kafka) {
         tracing::info!(event = "listening", kafka = %address, listener = %listener.name, "listening for Kafka clients");
     }

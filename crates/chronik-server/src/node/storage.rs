@@ -58,12 +58,15 @@ pub(super) async fn recover(
 }
 
 /// Logs whose newest records were in memory alone, where the node did not stop cleanly.
-pub(super) fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::Key> {
+pub(super) fn unsynced(
+    logs: &LogManager,
+    report: &RecoveryReport,
+) -> Vec<replication::TopicIdPartition> {
     if report.closed_with_broker_epoch.is_some() {
         return Vec::new();
     }
     let all = logs.all().into_iter();
-    let in_memory = all.filter(|log| log.class() == Durability::QuorumMemory);
+    let in_memory = all.filter(|log| log.durability() == Durability::QuorumMemory);
     in_memory
         .map(|log| (log.key().topic_id, log.key().partition))
         .collect()
@@ -76,7 +79,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         journal_file_bytes: config.journal_file_bytes,
         journal_files_max: config.journal_files_max,
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
-        upkeep: BrokerSettings { image, config }.log_upkeep(),
+        upkeep: BrokerSettings { image, config }.log_maintenance(),
         // Half of what the process may open: connections need the rest.
         open_files_max: chronik_io::open_files_max() / 2,
         ..LogManagerOptions::default()

@@ -49,13 +49,13 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
     ready.await.unwrap();
     // It stays registered, and nothing in it looks whether that still holds.
     node.tasks.shutdown().await;
-    let shared = Arc::clone(&node.shared);
-    let me = shared.config.node_id;
+    let broker = Arc::clone(&node.broker);
+    let me = broker.config.node_id;
     let heir = ControllerRequest::RegisterBroker(RegisterBroker {
         node: me,
-        cluster_id: shared.cluster_id().unwrap(),
-        incarnation_id: shared.env.rng.uuid(),
-        directory_id: shared.data_dir.directory_id,
+        cluster_id: broker.cluster_id().unwrap(),
+        incarnation_id: broker.env.rng.uuid(),
+        directory_id: broker.data_dir.directory_id,
         directory_state: DirectoryState::Intact,
         previous_broker_epoch: None,
         damaged: Vec::new(),
@@ -64,13 +64,13 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         rack: None,
         features: features::supported(),
     });
-    let (_, answer) = shared.controller.submit(heir).await.unwrap();
+    let (_, answer) = broker.controller.submit(heir).await.unwrap();
     let ControllerResponse::RegisterBroker(Ok(heir)) = answer else {
         panic!("another answer: {answer:?}")
     };
 
     // As if it had yet to be unfenced.
-    let broker_epoch = tokio::spawn(lifecycle::run(shared));
+    let broker_epoch = tokio::spawn(lifecycle::run(broker));
     let code = tokio::time::timeout(DEADLINE, ended.recv()).await;
     assert_eq!(code.unwrap(), Some(ExitCode::Replaced));
     broker_epoch.abort();
@@ -92,19 +92,19 @@ async fn a_node_that_is_fenced_tells_so_of_itself() {
     ready.await.unwrap();
     // It would ask to be taken in again.
     node.tasks.shutdown().await;
-    let shared = &node.shared;
+    let broker = &node.broker;
     let are_fenced = || -> Vec<bool> {
-        let told = shared.brokers(&shared.image(), &shared.advertised[0].name);
+        let told = broker.brokers(&broker.image(), &broker.advertised[0].name);
         told.iter().map(|broker| broker.is_fenced).collect()
     };
     assert_eq!(are_fenced(), [false]);
     let fence = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
-        node: shared.config.node_id,
-        broker_epoch: shared.broker_epoch().unwrap(),
+        node: broker.config.node_id,
+        broker_epoch: broker.broker_epoch().unwrap(),
         status: WantedStatus::Fenced,
     });
-    let (index, _) = shared.controller.submit(fence).await.unwrap();
-    shared.published(index).await;
+    let (index, _) = broker.controller.submit(fence).await.unwrap();
+    broker.published(index).await;
     assert_eq!(are_fenced(), [true]);
     node.shutdown().await;
 }

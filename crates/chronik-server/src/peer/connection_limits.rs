@@ -12,52 +12,54 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use chronik_raft::Member;
 use tokio::sync::oneshot;
 
-use super::Class;
+use super::Channel;
 
 /// Connections from one address that have proven nothing yet. Nodes behind one address have several
 /// each, for the time of two messages.
-const STRANGERS_MAX: usize = 16;
+const UNAUTHENTICATED_MAX: usize = 16;
 /// A node has one, and another while the first is dying.
 const OF_A_KIND_MAX: usize = 4;
 
 /// What comes late over an older connection must not undo what a newer one has said of the same
 /// partitions.
-const fn most(class: Class) -> usize {
-    match class {
-        Class::Copies => 1,
-        Class::Heartbeat | Class::Append | Class::Snapshot | Class::Control => OF_A_KIND_MAX,
+const fn most(channel: Channel) -> usize {
+    match channel {
+        Channel::Replication => 1,
+        Channel::Heartbeat | Channel::Append | Channel::Snapshot | Channel::Control => {
+            OF_A_KIND_MAX
+        }
     }
 }
 
 /// Connections that have proven nothing yet, by where they come from. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Strangers(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
+pub(crate) struct UnauthenticatedConnections(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
 /// A stranger's place, given back when dropped.
 #[derive(Debug)]
-pub(crate) struct Stranger {
-    all: Strangers,
+pub(crate) struct UnauthenticatedSlot {
+    all: UnauthenticatedConnections,
     from: IpAddr,
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// `None` if too many come from there.
-    pub(crate) fn admit(&self, from: IpAddr) -> Option<Stranger> {
+    pub(crate) fn admit(&self, from: IpAddr) -> Option<UnauthenticatedSlot> {
         let from = network(from);
         let mut all = lock(&self.0);
         let count = all.entry(from).or_default();
-        if *count >= STRANGERS_MAX {
+        if *count >= UNAUTHENTICATED_MAX {
             return None;
         }
         *count += 1;
-        Some(Stranger {
+        Some(UnauthenticatedSlot {
             all: self.clone(),
             from,
         })
     }
 }
 
-impl Drop for Stranger {
+impl Drop for UnauthenticatedSlot {
     fn drop(&mut self) {
         let mut all = lock(&self.all.0);
         if let Some(count) = all.get_mut(&self.from) {
@@ -81,7 +83,7 @@ fn network(from: IpAddr) -> IpAddr {
 }
 
 /// Who is told to go when others of its node and class come.
-type Held = BTreeMap<(Member, Class), VecDeque<oneshot::Sender<()>>>;
+type Held = BTreeMap<(Member, Channel), VecDeque<oneshot::Sender<()>>>;
 
 /// Connections of nodes, by whose they are and what for.
 #[derive(Debug, Default)]
@@ -89,16 +91,16 @@ pub(crate) struct Nodes(Mutex<Held>);
 
 impl Nodes {
     /// The connection is to end when the receiver says anything.
-    pub(crate) fn admit(&self, member: Member, class: Class) -> oneshot::Receiver<()> {
+    pub(crate) fn admit(&self, member: Member, channel: Channel) -> oneshot::Receiver<()> {
         let (place, replaced) = oneshot::channel();
         let mut all = lock(&self.0);
         all.retain(|_, places| {
             places.retain(|place| !place.is_closed());
             !places.is_empty()
         });
-        let places = all.entry((member, class)).or_default();
+        let places = all.entry((member, channel)).or_default();
         places.push_back(place);
-        if places.len() > most(class) {
+        if places.len() > most(channel) {
             places.pop_front();
         }
         replaced
@@ -118,7 +120,7 @@ mod tests {
 
     #[test]
     fn strangers_from_one_place_leave_room_for_others() {
-        let all = Strangers::default();
+        let all = UnauthenticatedConnections::default();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut admitted = Vec::new();
         // One network of IPv6 is one place, and so is an IPv4 address in either form.
@@ -126,7 +128,7 @@ mod tests {
             (["2001:db8::1", "2001:db8::2"], "2001:db8:0:1::1"),
             (["10.0.0.1", "::ffff:10.0.0.1"], "10.0.0.2"),
         ] {
-            for at in 0..STRANGERS_MAX {
+            for at in 0..UNAUTHENTICATED_MAX {
                 admitted.push(all.admit(ip(crowd[at % 2])).unwrap());
             }
             assert!(all.admit(ip(crowd[0])).is_none());
@@ -146,16 +148,16 @@ mod tests {
     #[test]
     fn the_oldest_connection_of_a_kind_gives_way() {
         let nodes = Nodes::default();
-        let admit = |id, class| nodes.admit(member(id), class);
-        let mut other = admit(2, Class::Control);
+        let admit = |id, channel| nodes.admit(member(id), channel);
+        let mut other = admit(2, Channel::Control);
         let mut kept: Vec<_> = (0..OF_A_KIND_MAX)
-            .map(|_| admit(1, Class::Control))
+            .map(|_| admit(1, Channel::Control))
             .collect();
         drop(kept.pop());
-        let mut last = admit(1, Class::Control);
+        let mut last = admit(1, Channel::Control);
         let stays = Err(TryRecvError::Empty);
         assert_eq!(kept[0].try_recv(), stays, "one had ended by itself");
-        let _one_more = admit(1, Class::Control);
+        let _one_more = admit(1, Channel::Control);
         assert_eq!(kept[0].try_recv(), Err(TryRecvError::Closed));
         for staying in [&mut kept[1], &mut last, &mut other] {
             assert_eq!(staying.try_recv(), stays);
@@ -165,7 +167,7 @@ mod tests {
     #[test]
     fn a_newer_connection_for_copies_ends_the_older_one_of_its_node() {
         let nodes = Nodes::default();
-        let admit = |id| nodes.admit(member(id), Class::Copies);
+        let admit = |id| nodes.admit(member(id), Channel::Replication);
         let (mut older, mut other) = (admit(1), admit(2));
         let mut newer = admit(1);
         assert_eq!(older.try_recv(), Err(TryRecvError::Closed));

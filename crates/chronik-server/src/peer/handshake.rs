@@ -12,7 +12,7 @@
 //! path, and a node that has one is refused as it should be.
 //! Absent: encryption.
 
-use crate::settings::ANYBODY;
+use crate::settings::ANY_NODE;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::Class;
+use super::Channel;
 use super::frame::{self, HELLO_BYTES_MAX};
 
 const VERSION: u8 = 1;
@@ -80,7 +80,7 @@ pub(crate) struct Identity {
 
 /// Why two nodes do not talk.
 #[derive(Debug)]
-pub(crate) enum HelloError {
+pub(crate) enum HandshakeError {
     Io(io::Error),
     /// The other side is no node of Chronik, or of a version we do not know.
     Malformed(DecodeError),
@@ -91,7 +91,7 @@ pub(crate) enum HelloError {
     TimedOut,
 }
 
-impl fmt::Display for HelloError {
+impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
@@ -103,13 +103,13 @@ impl fmt::Display for HelloError {
     }
 }
 
-impl From<io::Error> for HelloError {
+impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
 }
 
-impl From<DecodeError> for HelloError {
+impl From<DecodeError> for HandshakeError {
     fn from(error: DecodeError) -> Self {
         Self::Malformed(error)
     }
@@ -120,14 +120,14 @@ pub(crate) async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
     to: NodeId,
-    class: Class,
+    channel: Channel,
     secret: &Secret,
     rng: &Rng,
-) -> Result<Identity, HelloError> {
+) -> Result<Identity, HandshakeError> {
     in_time(async {
         let mut hello = Writer::default();
         hello.u8(VERSION);
-        hello.u8(class.code());
+        hello.u8(channel.code());
         write_identity(&mut hello, me);
         hello.node(to);
         hello.bytes.extend(secret.nonce(rng));
@@ -135,7 +135,7 @@ pub(crate) async fn introduce(
         frame::write(stream, &hello).await?;
         let answer = frame::read(stream, HELLO_BYTES_MAX).await?;
         if answer.first() == Some(&REFUSED) {
-            return Err(HelloError::Refused(
+            return Err(HandshakeError::Refused(
                 String::from_utf8_lossy(&answer[1..]).into_owned(),
             ));
         }
@@ -150,7 +150,7 @@ pub(crate) async fn introduce(
         secret
             .mac(b"answerer", [&hello, said])
             .verify_slice(proof)
-            .map_err(|_| HelloError::NotProven)?;
+            .map_err(|_| HandshakeError::NotProven)?;
         let proof = secret
             .mac(b"caller", [&hello, said])
             .finalize()
@@ -167,15 +167,15 @@ pub(crate) async fn welcome(
     me: Identity,
     secret: &Secret,
     rng: &Rng,
-) -> Result<(Identity, Class), HelloError> {
+) -> Result<(Identity, Channel), HandshakeError> {
     in_time(async {
         let hello = frame::read(stream, HELLO_BYTES_MAX).await?;
-        let (peer, to, class) = read_hello(&hello)?;
-        if let Err(why) = check(me, peer, to, class) {
+        let (peer, to, channel) = read_hello(&hello)?;
+        if let Err(why) = check(me, peer, to, channel) {
             let mut refusal = vec![REFUSED];
             refusal.extend(why.as_bytes());
             frame::write(stream, &refusal).await?;
-            return Err(HelloError::Refused(why));
+            return Err(HandshakeError::Refused(why));
         }
         let mut said = Writer::default();
         said.u8(VERSION);
@@ -188,24 +188,24 @@ pub(crate) async fn welcome(
         secret
             .mac(b"caller", [&hello, &said])
             .verify_slice(&proof)
-            .map_err(|_| HelloError::NotProven)?;
-        Ok((peer, class))
+            .map_err(|_| HandshakeError::NotProven)?;
+        Ok((peer, channel))
     })
     .await
 }
 
 async fn in_time<T>(
-    exchange: impl Future<Output = Result<T, HelloError>>,
-) -> Result<T, HelloError> {
+    exchange: impl Future<Output = Result<T, HandshakeError>>,
+) -> Result<T, HandshakeError> {
     tokio::time::timeout(HELLO_MAX, exchange)
         .await
-        .unwrap_or(Err(HelloError::TimedOut))
+        .unwrap_or(Err(HandshakeError::TimedOut))
 }
 
 /// What does not belong together is told why, before any proof: it is no secret.
-fn check(me: Identity, peer: Identity, to: NodeId, class: Class) -> Result<(), String> {
+fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(), String> {
     let own = me.member.node_id;
-    if to != own && to != ANYBODY {
+    if to != own && to != ANY_NODE {
         return Err(format!("this is node {own}, not node {to}"));
     }
     if peer.member.node_id == own && peer.member != me.member {
@@ -216,25 +216,27 @@ fn check(me: Identity, peer: Identity, to: NodeId, class: Class) -> Result<(), S
     }
     match (me.cluster_id, peer.cluster_id) {
         // Voters must be able to talk about which cluster it is to be.
-        (Some(ours), Some(theirs)) if ours != theirs && class != Class::Control => Err(format!(
-            "node {own} is in another cluster than node {}: {ours}, not {theirs}",
-            peer.member.node_id
-        )),
+        (Some(ours), Some(theirs)) if ours != theirs && channel != Channel::Control => {
+            Err(format!(
+                "node {own} is in another cluster than node {}: {ours}, not {theirs}",
+                peer.member.node_id
+            ))
+        }
         _ => Ok(()),
     }
 }
 
-fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Class), DecodeError> {
+fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Channel), DecodeError> {
     let mut r = Reader::new(hello);
     check_version(r.u8()?)?;
-    let class = Class::from_code(r.u8()?).ok_or(DecodeError::Invalid {
+    let channel = Channel::from_code(r.u8()?).ok_or(DecodeError::Invalid {
         what: "a connection's class",
     })?;
     let peer = read_identity(&mut r)?;
     let to = r.node()?;
     r.take(16)?;
     r.end()?;
-    Ok((peer, to, class))
+    Ok((peer, to, channel))
 }
 
 fn check_version(version: u8) -> Result<(), DecodeError> {
@@ -295,7 +297,7 @@ mod tests {
                 &mut a,
                 caller.0,
                 NodeId::new(to),
-                Class::Append,
+                Channel::Append,
                 &ours,
                 &rng,
             )
@@ -350,6 +352,6 @@ mod tests {
         let (mut a, mut b) = tokio::io::duplex(4096);
         frame::write(&mut a, b"GET / HTTP/1.1").await.unwrap();
         let heard = welcome(&mut b, identity(1, 1, None), &secret, &Rng::seeded(1)).await;
-        assert!(matches!(heard, Err(HelloError::Malformed(_))));
+        assert!(matches!(heard, Err(HandshakeError::Malformed(_))));
     }
 }

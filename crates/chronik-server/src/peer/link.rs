@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::handshake;
 use super::peers::Caller;
-use super::{Class, Key, frame};
+use super::{Channel, PeerApiKey, frame};
 
 /// Messages that may wait to be sent on one connection.
 const OUTBOX: usize = 256;
@@ -25,7 +25,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// A message on its way.
 pub(super) struct Message {
-    pub(super) key: Key,
+    pub(super) key: PeerApiKey,
     pub(super) body: Bytes,
     pub(super) reply: Reply,
 }
@@ -35,31 +35,31 @@ pub(super) type Outbox = mpsc::Sender<Message>;
 type Pending = Arc<Mutex<BTreeMap<u32, Reply>>>;
 
 /// How long the oldest message of a class may go without an answer.
-const fn silence_max(class: Class) -> Duration {
-    match class {
-        Class::Heartbeat => Duration::from_secs(1),
+const fn silence_max(channel: Channel) -> Duration {
+    match channel {
+        Channel::Heartbeat => Duration::from_secs(1),
         // These wait for a sync over there.
-        Class::Append | Class::Snapshot => Duration::from_secs(10),
+        Channel::Append | Channel::Snapshot => Duration::from_secs(10),
         // These wait for a decision.
-        Class::Control => Duration::from_secs(60),
+        Channel::Control => Duration::from_secs(60),
         // An empty answer comes after a second.
-        Class::Copies => Duration::from_secs(3),
+        Channel::Replication => Duration::from_secs(3),
     }
 }
 
 /// Connects when polled first; ends with the connection.
-pub(super) fn open(caller: Caller, node: NodeId, address: String, class: Class) -> Outbox {
+pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Channel) -> Outbox {
     let (outbox, inbox) = mpsc::channel(OUTBOX);
     tokio::spawn(async move {
         let mut inbox = inbox;
-        match connect(&caller, node, &address, class).await {
+        match connect(&caller, node, &address, channel).await {
             Ok(stream) => {
                 caller.contacts.begun(node);
-                carry(stream, inbox, silence_max(class)).await;
+                carry(stream, inbox, silence_max(channel)).await;
                 caller.contacts.ended(node);
             }
             Err(why) => {
-                tracing::debug!(event = "peer_unreachable", %node, address, ?class, why, "no connection to a node");
+                tracing::debug!(event = "peer_unreachable", %node, address, ?channel, why, "no connection to a node");
                 inbox.close();
                 while let Some(message) = inbox.recv().await {
                     let _ = message
@@ -76,7 +76,7 @@ async fn connect(
     caller: &Caller,
     node: NodeId,
     address: &str,
-    class: Class,
+    channel: Channel,
 ) -> Result<TcpStream, String> {
     let connected = tokio::time::timeout(CONNECT_MAX, net::connect(address));
     let mut stream = connected
@@ -85,7 +85,7 @@ async fn connect(
         .map_err(|error| error.to_string())?;
     let me = caller.identity();
     let introduced =
-        handshake::introduce(&mut stream, me, node, class, &caller.secret, &caller.rng).await;
+        handshake::introduce(&mut stream, me, node, channel, &caller.secret, &caller.rng).await;
     match introduced {
         Ok(peer) => {
             // Voters of different clusters may still talk about which one it is to be.
@@ -98,7 +98,7 @@ async fn connect(
             // Not a matter of time: somebody has to look.
             let is_refusal = matches!(
                 error,
-                handshake::HelloError::Refused(_) | handshake::HelloError::NotProven
+                handshake::HandshakeError::Refused(_) | handshake::HandshakeError::NotProven
             );
             if is_refusal && caller.contacts.refused(address, &error.to_string()) {
                 tracing::warn!(event = "peer_refused", %node, address, %error, "a node does not talk to this one");

@@ -17,8 +17,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
 use super::link::{self, Message, Outbox};
-use super::reachability::Contacts;
-use super::{Class, Identity, Key, Secret};
+use super::reachability::Reachability;
+use super::{Channel, Identity, PeerApiKey, Secret};
 
 /// The listener under which a broker registers its address for other nodes. Names of clients'
 /// listeners are in capitals.
@@ -31,7 +31,7 @@ pub(super) struct Caller {
     pub(super) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(super) secret: Secret,
     pub(super) rng: Rng,
-    pub(super) contacts: Arc<Contacts>,
+    pub(super) contacts: Arc<Reachability>,
 }
 
 impl Caller {
@@ -46,7 +46,7 @@ impl Caller {
 /// See the module's documentation.
 pub(crate) struct Peers {
     caller: Caller,
-    links: Mutex<BTreeMap<(NodeId, String, Class), Outbox>>,
+    links: Mutex<BTreeMap<(NodeId, String, Channel), Outbox>>,
     addresses: RwLock<Addresses>,
 }
 
@@ -79,7 +79,7 @@ impl Peers {
                 cluster_id,
                 secret,
                 rng,
-                contacts: Arc::new(Contacts::new(clock)),
+                contacts: Arc::new(Reachability::new(clock)),
             },
             links: Mutex::default(),
             addresses: RwLock::default(),
@@ -159,13 +159,13 @@ impl Peers {
         &self,
         node: NodeId,
         address: &str,
-        class: Class,
-        key: Key,
+        channel: Channel,
+        key: PeerApiKey,
         body: Bytes,
     ) -> TransportFuture {
         let (reply, answer) = oneshot::channel();
         let message = Message { key, body, reply };
-        let sent = self.send(node, address, class, message);
+        let sent = self.send(node, address, channel, message);
         Box::pin(async move {
             sent?;
             answer.await.unwrap_or_else(|_| {
@@ -177,9 +177,9 @@ impl Peers {
 
     /// Ends the connections of a class to a node: whoever waits there is told so, and the next
     /// message makes a new one.
-    pub(crate) fn hang_up(&self, node: NodeId, class: Class) {
+    pub(crate) fn hang_up(&self, node: NodeId, channel: Channel) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        links.retain(|(other, _, of), _| (*other, *of) != (node, class));
+        links.retain(|(other, _, of), _| (*other, *of) != (node, channel));
     }
 
     /// Ends all connections: they were made in the name of a cluster that this node has left, and are
@@ -193,11 +193,11 @@ impl Peers {
         &self,
         node: NodeId,
         address: &str,
-        class: Class,
+        channel: Channel,
         message: Message,
     ) -> Result<(), TransportError> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (node, address.to_owned(), class);
+        let key = (node, address.to_owned(), channel);
         let mut message = message;
         if let Some(outbox) = links.get(&key) {
             match outbox.try_send(message) {
@@ -208,16 +208,16 @@ impl Peers {
                 }
                 Err(TrySendError::Closed(unsent)) => {
                     message = unsent;
-                    if class == Class::Heartbeat {
+                    if channel == Channel::Heartbeat {
                         // Entries may wait for a disk over there. Where heartbeats got no answer
                         // either, it is the network, and their connection may be dead as well.
-                        links.retain(|(other, _, of), _| *other != node || *of != Class::Append);
+                        links.retain(|(other, _, of), _| *other != node || *of != Channel::Append);
                     }
                 }
             }
         }
         links.retain(|_, outbox| !outbox.is_closed());
-        let outbox = link::open(self.caller.clone(), node, address.to_owned(), class);
+        let outbox = link::open(self.caller.clone(), node, address.to_owned(), channel);
         // A new channel takes the first message.
         let _ = outbox.try_send(message);
         links.insert(key, outbox);
@@ -230,7 +230,7 @@ impl Transport for Peers {
         &self,
         to: &Member,
         address: &Address,
-        class: RpcClass,
+        channel: RpcClass,
         kind: RpcKind,
         message: Bytes,
     ) -> TransportFuture {
@@ -240,8 +240,8 @@ impl Transport for Peers {
             self,
             to.node_id,
             told.as_ref().unwrap_or(&address.0),
-            class.into(),
-            Key::Raft(kind),
+            channel.into(),
+            PeerApiKey::Raft(kind),
             message,
         )
     }
@@ -254,7 +254,7 @@ mod tests {
 
     use super::*;
     use crate::peer::{frame, handshake};
-    use crate::settings::ANYBODY;
+    use crate::settings::ANY_NODE;
 
     fn identity(node: i32) -> Identity {
         Identity {
@@ -295,8 +295,8 @@ mod tests {
         let peers = Peers::new(me, cluster_id, Secret::default(), rng, clock);
         let addresses = [node(1).await, node(2).await];
         let calls = addresses.map(|address| {
-            let (class, key) = (Class::Control, Key::Introduce);
-            peers.call(ANYBODY, &address, class, key, Bytes::new())
+            let (channel, key) = (Channel::Control, PeerApiKey::Introduce);
+            peers.call(ANY_NODE, &address, channel, key, Bytes::new())
         });
         let mut answers = Vec::new();
         for call in calls {

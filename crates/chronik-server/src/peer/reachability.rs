@@ -15,7 +15,7 @@ use chronik_types::{Instant, NodeId};
 const LATELY: Duration = Duration::from_secs(2);
 
 /// See the module's documentation.
-pub(super) struct Contacts {
+pub(super) struct Reachability {
     clock: Clock,
     /// Nodes whose connection has ended and did not come back, and when.
     gone: Mutex<BTreeMap<NodeId, Instant>>,
@@ -23,13 +23,13 @@ pub(super) struct Contacts {
     refusals: Mutex<BTreeMap<String, String>>,
 }
 
-impl fmt::Debug for Contacts {
+impl fmt::Debug for Reachability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Contacts")
     }
 }
 
-impl Contacts {
+impl Reachability {
     pub(super) fn new(clock: Clock) -> Self {
         Self {
             clock,
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_news_until_it_is_over_or_has_another_reason() {
-        let contacts = Contacts::new(Clock::real());
+        let contacts = Reachability::new(Clock::real());
         assert!(contacts.refused("a:1", "another cluster"));
         assert!(!contacts.refused("a:1", "another cluster"));
         assert!(contacts.refused("b:1", "another cluster"));

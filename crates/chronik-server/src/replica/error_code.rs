@@ -122,7 +122,7 @@ impl From<&Rejected> for Failure {
                 "the disk is full up to its reserve",
             ),
             // Retriable for every client: the batches before it are done then.
-            Rejected::OpenedTooMuch => Self::with(
+            Rejected::DecompressionLimitExceeded => Self::with(
                 ErrorCode::RequestTimedOut,
                 "the request's other batches took all that may be opened for one request",
             ),
@@ -269,7 +269,7 @@ mod tests {
             }]),
             Rejected::Timestamp(Vec::new()),
             Rejected::DiskReserve,
-            Rejected::OpenedTooMuch,
+            Rejected::DecompressionLimitExceeded,
         ];
         let mut table = String::new();
         for rejected in &rejections {

@@ -29,7 +29,7 @@ use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use tokio::sync::Notify;
 
 use crate::replica::manager::ReplicaManager;
-use crate::replica::replication::Key;
+use crate::replica::replication::TopicIdPartition;
 
 const FILE: &str = "high-watermarks";
 const VERSION: &str = "1";
@@ -46,7 +46,7 @@ pub(crate) struct HighWatermarks {
     /// `replica.high.watermark.checkpoint.interval.ms`
     interval: Duration,
     /// From before the last start, until this process knows better.
-    before: Mutex<BTreeMap<Key, Known>>,
+    before: Mutex<BTreeMap<TopicIdPartition, Known>>,
     /// Held from the look at what is committed until the file has it. At a stop `keep` may still be
     /// writing, and what it saw is older.
     writing: Mutex<()>,
@@ -129,7 +129,7 @@ impl HighWatermarks {
     }
 
     /// What is committed now, and what earlier processes knew of partitions that say nothing yet.
-    fn known(&self, replicas: &ReplicaManager) -> BTreeMap<Key, Known> {
+    fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, Known> {
         let before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
         let mut known = before.clone();
         drop(before);
@@ -144,7 +144,7 @@ impl HighWatermarks {
     }
 
     /// Replaces the file by what `look` finds. One writer after the other, each with its own look.
-    fn replace(&self, look: impl FnOnce() -> BTreeMap<Key, Known>) {
+    fn replace(&self, look: impl FnOnce() -> BTreeMap<TopicIdPartition, Known>) {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let text = format(&look());
         let write = || {
@@ -162,7 +162,7 @@ impl HighWatermarks {
     }
 }
 
-fn format(known: &BTreeMap<Key, Known>) -> String {
+fn format(known: &BTreeMap<TopicIdPartition, Known>) -> String {
     let mut text = format!("{VERSION}\n{}\n", known.len());
     for ((topic, partition), (offset, epoch)) in known {
         text += &format!("{topic} {partition} {offset} {epoch}\n");
@@ -171,16 +171,16 @@ fn format(known: &BTreeMap<Key, Known>) -> String {
 }
 
 /// `None` for anything but a whole file of this version.
-fn parse(text: &[u8]) -> Option<BTreeMap<Key, Known>> {
+fn parse(text: &[u8]) -> Option<BTreeMap<TopicIdPartition, Known>> {
     let text = std::str::from_utf8(text).ok()?.strip_suffix('\n')?;
     let (version, rest) = text.split_once('\n')?;
     let (count, lines) = rest.split_once('\n').unwrap_or((rest, ""));
-    let known: Option<BTreeMap<Key, Known>> = lines.lines().map(parse_line).collect();
+    let known: Option<BTreeMap<TopicIdPartition, Known>> = lines.lines().map(parse_line).collect();
     let known = known?;
     (version == VERSION && count.parse() == Ok(known.len())).then_some(known)
 }
 
-fn parse_line(line: &str) -> Option<(Key, Known)> {
+fn parse_line(line: &str) -> Option<(TopicIdPartition, Known)> {
     let mut words = line.split(' ');
     let topic = TopicId::new(words.next()?.parse().ok()?);
     let partition = PartitionId::new(words.next()?.parse().ok()?);

@@ -26,7 +26,7 @@ use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
 
 use crate::replica::partition::{Partition, PartitionError};
 use crate::replica::replication::fetcher::Fetchers;
-use crate::replica::replication::{Key, Replication};
+use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::settings::NodeConfig;
 use crate::telemetry::topic_metrics::Traffic;
 
@@ -41,11 +41,11 @@ pub(crate) struct ReplicaManager {
     incarnation_id: Uuid,
     /// Whether the metadata knows this process.
     is_registered: AtomicBool,
-    /// See [`Self::owes_class`].
-    owes_class: AtomicBool,
-    partitions: RwLock<BTreeMap<Key, Arc<Partition>>>,
+    /// See [`Self::has_pending_durability`].
+    has_pending_durability: AtomicBool,
+    partitions: RwLock<BTreeMap<TopicIdPartition, Arc<Partition>>>,
     /// Partitions that this node should hold and whose logs cannot be opened.
-    unopened: RwLock<BTreeSet<Key>>,
+    unopened: RwLock<BTreeSet<TopicIdPartition>>,
     traffic: Traffic,
 }
 
@@ -65,7 +65,7 @@ impl ReplicaManager {
             fetchers,
             incarnation_id,
             is_registered: AtomicBool::new(false),
-            owes_class: AtomicBool::new(false),
+            has_pending_durability: AtomicBool::new(false),
             partitions: RwLock::default(),
             unopened: RwLock::default(),
             traffic: Traffic::default(),
@@ -104,7 +104,7 @@ impl ReplicaManager {
     }
 
     /// Nothing is copied from other nodes any more.
-    pub(crate) fn stop_copying(&self) {
+    pub(crate) fn stop_fetchers(&self) {
         self.fetchers.stop();
     }
 
@@ -118,7 +118,7 @@ impl ReplicaManager {
                 .await
             {
                 if let Ok(partition) = self.get(topic, partition) {
-                    partition.look_at_followers();
+                    partition.check_followers();
                 }
             }
         }
@@ -196,7 +196,7 @@ impl ReplicaManager {
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {
-                partition.look_at_followers();
+                partition.check_followers();
             }
         }
         if is_first_of_broker_epoch {
@@ -221,7 +221,7 @@ impl ReplicaManager {
         }
     }
 
-    fn unopened_mut(&self) -> RwLockWriteGuard<'_, BTreeSet<Key>> {
+    fn unopened_mut(&self) -> RwLockWriteGuard<'_, BTreeSet<TopicIdPartition>> {
         self.unopened
             .write()
             .unwrap_or_else(PoisonError::into_inner)

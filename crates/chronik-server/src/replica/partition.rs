@@ -5,7 +5,7 @@
 //! `chronik-replication` before and after every append.
 //!
 //! - `leading`: what a leader does for the nodes that copy it. - `following`: the other end.
-//! - `standing`: what others see of it.
+//! - `status`: what others see of it.
 //!
 //! Absent: which partitions exist (`replica_manager`), and the wire.
 
@@ -25,14 +25,14 @@ use chronik_replication::{
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use follower::{AfterPart, NextFetch};
-pub(crate) use leader::{Copier, CopyRefused, registration};
-pub use status::Standing;
+pub(crate) use follower::{AfterFetch, NextFetch};
+pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
+pub use status::ReplicaStatus;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
-use crate::replica::replication::{Key, Replication};
-use crate::settings::topic::ProduceRules;
+use crate::replica::replication::{Replication, TopicIdPartition};
+use crate::settings::topic::ProduceConfig;
 use crate::telemetry::topic_metrics::TopicTraffic;
 
 /// A partition's current leader, for clients that asked the wrong node.
@@ -166,9 +166,9 @@ pub(crate) struct Partition {
 
 struct State {
     role: Role,
-    rules: Arc<ProduceRules>,
+    rules: Arc<ProduceConfig>,
     /// The class of its topic, if the log could not be given it.
-    class_owed: Option<Durability>,
+    pending_durability: Option<Durability>,
     next_waiter: u64,
     /// Appends that wait, by the offset (exclusive) that must be reached.
     for_durable: BTreeMap<(Offset, u64), Reply>,
@@ -177,7 +177,7 @@ struct State {
     /// Tells who waits until records are deleted on all replicas to look again.
     deletions: Arc<Notify>,
     /// Who copies it from here.
-    copiers: Vec<Copier>,
+    followers: Vec<FollowerHandle>,
     /// Where it is copied from.
     source: Option<Arc<Source>>,
     /// See [`Leadership::since`]; of the past if this node does not lead.
@@ -210,7 +210,7 @@ impl Partition {
         topic: TopicName,
         partition: PartitionId,
         log: Arc<PartitionLog>,
-        rules: Arc<ProduceRules>,
+        rules: Arc<ProduceConfig>,
         replication: Arc<Replication>,
         traffic: Arc<TopicTraffic>,
     ) -> Self {
@@ -228,13 +228,13 @@ impl Partition {
                     epoch: LeaderEpoch::new(-1),
                 }),
                 rules,
-                class_owed: None,
+                pending_durability: None,
                 next_waiter: 0,
                 for_durable: BTreeMap::new(),
                 for_committed: BTreeMap::new(),
                 fetches: BTreeMap::new(),
                 deletions: Arc::default(),
-                copiers: Vec::new(),
+                followers: Vec::new(),
                 source: None,
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
@@ -245,7 +245,7 @@ impl Partition {
         }
     }
 
-    pub(crate) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> TopicIdPartition {
         let key = self.log.key();
         (key.topic_id, key.partition)
     }
@@ -306,7 +306,7 @@ impl Partition {
         let offsets = self.log.offsets();
         // A sole replica in memory counts as unclean after every restart, whatever it has kept.
         let is_sole = registration.replicas.len() == 1;
-        let may_be_whole = is_sole && self.log.class() == Durability::QuorumMemory;
+        let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
             tracing::warn!(event = "unclean_leader", partition = %self.name(), log_end = %offsets.log_end, "this node leads although it may lack acknowledged records: nobody was there who had all of them");
         }
@@ -344,10 +344,10 @@ impl Partition {
     }
 
     /// Whether this node leads it and others have everything committed, too, even if they are away.
-    pub(crate) fn is_led_in_company(&self) -> bool {
+    pub(crate) fn leads_with_other_complete_replica(&self) -> bool {
         self.lock()
             .leader()
-            .is_ok_and(|leader| leader.is_in_company())
+            .is_ok_and(|leader| leader.has_other_complete_replica())
     }
 
     /// The topic was deleted, or only other nodes have the partition now.
@@ -358,19 +358,19 @@ impl Partition {
     }
 
     /// What the topic asks of batches.
-    pub(crate) fn rules(&self) -> Arc<ProduceRules> {
+    pub(crate) fn rules(&self) -> Arc<ProduceConfig> {
         Arc::clone(&self.lock().rules)
     }
 
     /// The rules that go with what [`Self::lead`] or [`Self::follow`] is told next. They count from then
     /// on: what could be committed by them with the in-sync replicas of before, others may lack.
-    pub(crate) fn keep_rules(&self, rules: Arc<ProduceRules>) {
+    pub(crate) fn keep_rules(&self, rules: Arc<ProduceConfig>) {
         self.lock().rules = rules;
     }
 
     /// The topic's configuration changed in metadata that has this leader epoch. It counts for the next
     /// leader and not for one of an earlier epoch: what that one could commit by it, the others may lack.
-    pub(crate) fn set_rules(&self, rules: Arc<ProduceRules>, leader_epoch: LeaderEpoch) {
+    pub(crate) fn set_rules(&self, rules: Arc<ProduceConfig>, leader_epoch: LeaderEpoch) {
         let settings = self.leader_settings(&rules);
         let mut state = self.lock();
         state.rules = rules;
@@ -383,13 +383,13 @@ impl Partition {
     }
 
     /// Notes which class its log is to have and has not; returns what was noted before.
-    pub(crate) fn owe_class(&self, class: Option<Durability>) -> Option<Durability> {
-        std::mem::replace(&mut self.lock().class_owed, class)
+    pub(crate) fn set_pending_durability(&self, class: Option<Durability>) -> Option<Durability> {
+        std::mem::replace(&mut self.lock().pending_durability, class)
     }
 
-    fn leader_settings(&self, rules: &ProduceRules) -> LeaderSettings {
+    fn leader_settings(&self, rules: &ProduceConfig) -> LeaderSettings {
         LeaderSettings {
-            durability: self.log.class(),
+            durability: self.log.durability(),
             min_isr: rules.min_isr,
             lag_max: self.replication.lag_max,
         }
@@ -405,9 +405,9 @@ impl Partition {
     ) -> Result<Append, ProduceError> {
         self.check_online()?;
         let mut state = self.lock();
-        let (since, class_owed) = (state.led_since, state.class_owed);
+        let (since, pending_durability) = (state.led_since, state.pending_durability);
         let leader = state.leader()?;
-        if class_owed == Some(Durability::QuorumFsync) {
+        if pending_durability == Some(Durability::QuorumFsync) {
             // The acknowledgement would promise a sync (I1).
             return Err(ProduceError::Log(AppendError::Busy));
         }
@@ -419,8 +419,8 @@ impl Partition {
         leader.on_append(self.replication.clock.now(), offsets.log_end);
         // In `quorum-memory` an append is durable at once, and the journal tells nobody.
         state.advance(offsets.durable_end);
-        for copier in &state.copiers {
-            copier.records.mark(copier.index);
+        for handle in &state.followers {
+            handle.records.mark(handle.index);
         }
         self.watch_followers(&mut state);
         let leader = state.leader()?;
@@ -459,7 +459,7 @@ impl Partition {
         let mut state = self.lock();
         match (&state.role, &state.source) {
             // Its leader commits by that.
-            (Role::Follower { .. }, Some(source)) => source.marks.mark(self.key()),
+            (Role::Follower { .. }, Some(source)) => source.dirty.mark(self.key()),
             _ => state.advance(end),
         }
     }
@@ -509,7 +509,7 @@ impl Partition {
 
     /// Records were deleted from the log's start: readers and followers are to know.
     pub(crate) fn on_deleted(&self) {
-        self.lock().tell_start();
+        self.lock().notify_log_start();
     }
 }
 
@@ -547,21 +547,21 @@ impl State {
     }
 
     /// Ends what the present role has begun. The caller gives the next one.
-    fn leave(&mut self, key: Key) {
+    fn leave(&mut self, key: TopicIdPartition) {
         self.fail_appends();
         self.end_epoch(key);
     }
 
     /// As [`Self::leave`], but appends go on to wait.
-    fn end_epoch(&mut self, key: Key) {
+    fn end_epoch(&mut self, key: TopicIdPartition) {
         self.wake_fetches();
         self.deletions.notify_waiters();
         if let Some(source) = self.source.take() {
             source.remove(key);
         }
         // They notice that nobody leads it here, or in another epoch.
-        for copier in std::mem::take(&mut self.copiers) {
-            copier.records.mark(copier.index);
+        for handle in std::mem::take(&mut self.followers) {
+            handle.records.mark(handle.index);
         }
     }
 
@@ -581,8 +581,8 @@ impl State {
         // Consumers first: what they wait for has the longer way.
         self.wake_fetches();
         release(&mut self.for_committed, high_watermark);
-        for copier in &self.copiers {
-            copier.news.mark(copier.index);
+        for handle in &self.followers {
+            handle.offset_updates.mark(handle.index);
         }
     }
 
@@ -606,10 +606,10 @@ impl State {
         }
     }
 
-    fn tell_start(&mut self) {
+    fn notify_log_start(&mut self) {
         self.wake_fetches();
-        for copier in &self.copiers {
-            copier.news.mark(copier.index);
+        for handle in &self.followers {
+            handle.offset_updates.mark(handle.index);
         }
     }
 }

@@ -30,15 +30,15 @@ use chronik_io::Clock;
 use chronik_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicName};
 
 pub(crate) use deadlines::Deadlines;
-pub(crate) use dirty_set::Marks;
+pub(crate) use dirty_set::DirtySet;
 pub(crate) use isr_proposals::Proposals;
-use recently_fenced::JustLeft;
+use recently_fenced::RecentlyFenced;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::resources::disk_space::DiskSpace;
 
 /// A partition, by its topic's identity.
-pub(crate) type Key = (TopicId, PartitionId);
+pub(crate) type TopicIdPartition = (TopicId, PartitionId);
 
 /// Brokers that serve, each in its present life.
 pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, BrokerEpoch>>;
@@ -55,8 +55,8 @@ pub(crate) struct Replication {
     pub(crate) high_watermarks: Arc<HighWatermarks>,
     live: RwLock<LiveBrokers>,
     /// Those of them that take records of users: whose disks have room.
-    with_room: RwLock<LiveBrokers>,
-    left: RwLock<JustLeft>,
+    with_disk_space: RwLock<LiveBrokers>,
+    left: RwLock<RecentlyFenced>,
     /// ISRs for the controller to write.
     pub(crate) proposals: Proposals,
     /// When leaders want to look at their followers again.
@@ -78,7 +78,7 @@ impl Replication {
             disk_space,
             high_watermarks,
             live: RwLock::default(),
-            with_room: RwLock::default(),
+            with_disk_space: RwLock::default(),
             left: RwLock::default(),
             proposals: Proposals::default(),
             deadlines: Deadlines::default(),
@@ -90,8 +90,8 @@ impl Replication {
         if topic.is_internal() {
             return self.all_live_brokers();
         }
-        let with_room = self.with_room.read();
-        Arc::clone(&with_room.unwrap_or_else(PoisonError::into_inner))
+        let with_disk_space = self.with_disk_space.read();
+        Arc::clone(&with_disk_space.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Those without room, too: they keep what they have, and may still be in sync.
@@ -114,12 +114,15 @@ impl Replication {
             left.note(&before, &live, self.clock.now());
         }
         set(&self.live, live);
-        let with_room = active().filter(|broker| !broker.disk_full);
-        set(&self.with_room, with_room.map(broker_epoch).collect());
+        let with_disk_space = active().filter(|broker| !broker.disk_full);
+        set(
+            &self.with_disk_space,
+            with_disk_space.map(broker_epoch).collect(),
+        );
     }
 
     /// Whether clients are still told of a broker that does not serve any more.
-    pub(crate) fn has_just_left(&self, node: NodeId) -> bool {
+    pub(crate) fn is_recently_fenced(&self, node: NodeId) -> bool {
         let left = self.left.read().unwrap_or_else(PoisonError::into_inner);
         left.has(node, self.clock.now())
     }

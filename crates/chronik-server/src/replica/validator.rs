@@ -17,10 +17,10 @@ use chronik_replication::Acks;
 use chronik_types::{PartitionId, TopicId};
 
 pub(crate) use allowance::Allowance;
-pub(crate) use decompression_budget::OpenRoom;
+pub(crate) use decompression_budget::DecompressionBudget;
 
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
-use crate::settings::topic::ProduceRules;
+use crate::settings::topic::ProduceConfig;
 
 /// A batch on its way into the log.
 pub(crate) struct AppendRequest {
@@ -65,7 +65,7 @@ pub(crate) enum Rejected {
     /// The disk's reserve is used up.
     DiskReserve,
     /// It must be opened, and its request's other batches took all that may be opened for one.
-    OpenedTooMuch,
+    DecompressionLimitExceeded,
 }
 
 /// What is wrong with one record of a batch.
@@ -92,7 +92,7 @@ impl Rejected {
             | Self::Control
             | Self::Transactional
             | Self::DiskReserve
-            | Self::OpenedTooMuch => &[],
+            | Self::DecompressionLimitExceeded => &[],
         }
     }
 
@@ -112,23 +112,23 @@ impl From<PartitionError> for Rejected {
 }
 
 /// Validates the batches of one partition, as Kafka's `LogValidator` does.
-pub(crate) struct Judge<'a> {
-    pub(crate) rules: &'a ProduceRules,
-    pub(crate) room: &'a OpenRoom,
+pub(crate) struct BatchValidator<'a> {
+    pub(crate) rules: &'a ProduceConfig,
+    pub(crate) budget: &'a DecompressionBudget,
     pub(crate) allowance: &'a Allowance,
     pub(crate) partition: PartitionName<'a>,
     /// Milliseconds since 1970.
     pub(crate) now: i64,
 }
 
-impl Judge<'_> {
+impl BatchValidator<'_> {
     /// Validates a batch against its topic's configuration and returns the bytes to store.
     pub(crate) fn check(&self, request: &AppendRequest) -> Result<Bytes, Rejected> {
         let rules = self.rules;
         check_size(request.records.len(), rules)?;
         let info = validate(&request.records, &BatchLimits::default()).map_err(Rejected::Batch)?;
         check_header(request, &info)?;
-        let (batch, facts) = self.open(request, &info)?;
+        let (batch, facts) = self.decompress(request, &info)?;
         let blame = || record_errors::find(&request.records, &info, facts, self);
         // A batch that is wrong in both ways is refused for its timestamps.
         if !rules.log_append_time {
@@ -151,7 +151,7 @@ impl Judge<'_> {
     }
 
     /// The batch in its topic's codec, and what was seen of its records where they were looked at.
-    fn open(
+    fn decompress(
         &self,
         request: &AppendRequest,
         info: &BatchInfo,
@@ -165,9 +165,9 @@ impl Judge<'_> {
             });
             return packed.map(|(facts, batch)| (batch, Some(facts)));
         }
-        let must_open = self.rules.keys_required || self.rules.limits_timestamps();
+        let must_decompress = self.rules.keys_required || self.rules.limits_timestamps();
         let facts = match info.records {
-            None if must_open => {
+            None if must_decompress => {
                 let seen = self.within(|budget| Ok((inspect_records(records, budget)?, ())))?;
                 Some(seen.0)
             }
@@ -183,16 +183,16 @@ impl Judge<'_> {
         open: impl Fn(usize) -> Result<(RecordFacts, T), BatchError>,
     ) -> Result<(RecordFacts, T), Rejected> {
         if !self.allowance.may_open() {
-            return Err(Rejected::OpenedTooMuch);
+            return Err(Rejected::DecompressionLimitExceeded);
         }
         let open = |budget| open(budget).inspect_err(|_| self.allowance.opened(budget));
-        let (facts, made) = self.room.with(open).map_err(Rejected::Batch)?;
+        let (facts, made) = self.budget.with(open).map_err(Rejected::Batch)?;
         self.allowance.opened(facts.opened_bytes);
         Ok((facts, made))
     }
 }
 
-fn check_size(size: usize, rules: &ProduceRules) -> Result<(), Rejected> {
+fn check_size(size: usize, rules: &ProduceConfig) -> Result<(), Rejected> {
     if size == 0 {
         return Err(Rejected::Empty);
     }

@@ -19,7 +19,7 @@ const BYTES_PER_PROCESSOR: u64 = 40_000_000;
 const QUIET: Duration = Duration::from_secs(1);
 
 /// See the module's documentation.
-pub(crate) struct OldReads {
+pub(crate) struct ColdReadThrottle {
     turns: Semaphore,
     /// Bytes per second; `None` is unbounded.
     rate: Option<u64>,
@@ -29,7 +29,7 @@ pub(crate) struct OldReads {
     written: AtomicU64,
 }
 
-impl OldReads {
+impl ColdReadThrottle {
     /// `rate` is in bytes per second: `None` is chosen here, and 0 is no limit.
     pub(crate) fn new(rate: Option<u64>) -> Self {
         let processors = chronik_io::processors().max(1);
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn readers_share_a_rate_while_somebody_writes() {
-        let reads = OldReads::new(Some(1_000));
+        let reads = ColdReadThrottle::new(Some(1_000));
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
         let due = || *reads.due.lock().unwrap();
         reads.spend(at(5_000), 1_000);

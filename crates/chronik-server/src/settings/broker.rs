@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_controller::broker_config::broker_config;
 use chronik_controller::topic_config::Effect;
 use chronik_controller::{ConfigResource, MetadataImage};
-use chronik_log::UpkeepOptions;
+use chronik_log::MaintenanceOptions;
 
 use crate::settings::{NodeConfig, Setting};
 
@@ -80,14 +80,14 @@ impl<'a> BrokerSettings<'a> {
 
     /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
     /// the nearest value that does is taken.
-    pub(crate) fn log_upkeep(self) -> UpkeepOptions {
-        let default = UpkeepOptions::default();
+    pub(crate) fn log_maintenance(self) -> MaintenanceOptions {
+        let default = MaintenanceOptions::default();
         let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());
         let number = |name: &str| text(name).parse::<u64>().ok();
         let dedupe_bytes = number("log.cleaner.dedupe.buffer.size");
         let dedupe_bytes = dedupe_bytes.and_then(|bytes| usize::try_from(bytes).ok());
         let rate = text("log.cleaner.io.max.bytes.per.second").parse::<f64>();
-        UpkeepOptions {
+        MaintenanceOptions {
             producer_expiration_ms: number("producer.id.expiration.ms")
                 .unwrap_or(default.producer_expiration_ms),
             cleaner_dedupe_bytes: dedupe_bytes
@@ -147,16 +147,17 @@ mod tests {
         let given = given.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::File));
         let (default, own) = (NodeConfig::resolve([]), NodeConfig::resolve(given));
         let (default, own) = (default.expect("is legal"), own.expect("is legal"));
-        let upkeep = |image: &MetadataImage, config| BrokerSettings { image, config }.log_upkeep();
+        let upkeep =
+            |image: &MetadataImage, config| BrokerSettings { image, config }.log_maintenance();
         let nothing = MetadataImage::default();
-        assert_eq!(upkeep(&nothing, &default), UpkeepOptions::default());
-        let of_the_node = UpkeepOptions {
+        assert_eq!(upkeep(&nothing, &default), MaintenanceOptions::default());
+        let of_the_node = MaintenanceOptions {
             cleaner_backoff: Duration::from_millis(300),
             cleaner_bytes_per_second: None,
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         };
         assert_eq!(upkeep(&nothing, &own), of_the_node);
-        let set_later = UpkeepOptions {
+        let set_later = MaintenanceOptions {
             producer_expiration_ms: 7000,
             cleaner_dedupe_bytes: 4096,
             cleaner_backoff: Duration::from_millis(50),
@@ -180,12 +181,12 @@ mod tests {
             image: &image,
             config: &config,
         };
-        let expected = UpkeepOptions {
+        let expected = MaintenanceOptions {
             producer_expiration_ms: 1,
             cleaner_backoff: Duration::from_millis(1),
             cleaner_bytes_per_second: Some(u64::MAX),
-            ..UpkeepOptions::default()
+            ..MaintenanceOptions::default()
         };
-        assert_eq!(upkeep.log_upkeep(), expected);
+        assert_eq!(upkeep.log_maintenance(), expected);
     }
 }

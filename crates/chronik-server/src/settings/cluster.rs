@@ -25,7 +25,7 @@ const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
 const SECRET_BYTES_MIN: usize = 16;
 
 /// Stands for the id of a node that is known only by its address.
-pub(crate) const ANYBODY: NodeId = NodeId::new(-1);
+pub(crate) const ANY_NODE: NodeId = NodeId::new(-1);
 
 /// A listed voter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -39,7 +39,7 @@ pub struct Voter {
 impl fmt::Display for Voter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.node_id, self.address.as_str()) {
-            (ANYBODY, address) => f.write_str(address),
+            (ANY_NODE, address) => f.write_str(address),
             // A single node has no address.
             (node, "") => write!(f, "{node}"),
             (node, address) => write!(f, "{node}@{address}"),

@@ -15,7 +15,7 @@ use crate::settings::broker::{BrokerSettings, Effective, Origin};
 
 /// What a topic asks of the batches written to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ProduceRules {
+pub(crate) struct ProduceConfig {
     pub(crate) min_isr: MinIsr,
     /// `max.message.bytes`
     pub(crate) max_message_bytes: usize,
@@ -30,7 +30,7 @@ pub(crate) struct ProduceRules {
     pub(crate) compression: Option<Compression>,
 }
 
-impl ProduceRules {
+impl ProduceConfig {
     /// Whether timestamps inside a compressed batch matter. The header's own are always checked;
     /// what is inside is looked at only where an operator has set a limit.
     pub(crate) fn limits_timestamps(&self) -> bool {
@@ -204,7 +204,7 @@ pub(crate) fn produce_rules(
     config: &NodeConfig,
     topic: &TopicImage,
     partition: PartitionId,
-) -> ProduceRules {
+) -> ProduceConfig {
     let read = Reader {
         image,
         config,
@@ -214,7 +214,7 @@ pub(crate) fn produce_rules(
         .partition(partition)
         .map_or(1, |registration| image.min_isr(&topic.name, registration));
     let max = read.number("max.message.bytes", 1_048_588);
-    ProduceRules {
+    ProduceConfig {
         min_isr: MinIsr(min_isr),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         keys_required: read.has_policy("compact"),
@@ -237,7 +237,7 @@ mod tests {
     use crate::testing;
 
     /// What counts for a topic with these configurations.
-    fn with(configs: &[(&str, &str)]) -> (LogConfig, ProduceRules) {
+    fn with(configs: &[(&str, &str)]) -> (LogConfig, ProduceConfig) {
         let topic = TopicName::new("set").unwrap();
         let mut records = vec![MetadataRecord::TopicCreated {
             id: TopicId::new(Uuid::from_bytes([1; 16])),

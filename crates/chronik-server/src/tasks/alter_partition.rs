@@ -13,16 +13,16 @@ use chronik_controller::{
 };
 use chronik_types::{BrokerEpoch, ErrorCode, TopicId};
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::metadata::controller_error::ControllerError;
-use crate::replica::replication::Key;
+use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::isr_proposals::Waiting;
 
 /// How long the controller may take.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted.
-pub(crate) async fn run(node: Arc<Shared>) {
+pub(crate) async fn run(node: Arc<Broker>) {
     for attempt in 0.. {
         let proposals = node.replicas.replication().proposals.take().await;
         let answers = match node.broker_epoch() {
@@ -46,10 +46,10 @@ pub(crate) async fn run(node: Arc<Shared>) {
     }
 }
 
-type Answers = BTreeMap<Key, Result<PartitionRegistration, ErrorCode>>;
+type Answers = BTreeMap<TopicIdPartition, Result<PartitionRegistration, ErrorCode>>;
 
 async fn propose(
-    node: &Shared,
+    node: &Broker,
     broker_epoch: BrokerEpoch,
     attempt: u64,
     proposals: &Waiting,

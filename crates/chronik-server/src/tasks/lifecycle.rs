@@ -24,7 +24,7 @@ use chronik_controller::{
 use chronik_raft::RaftNode;
 use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::metadata::broker_sessions::PAUSE;
 use crate::metadata::controller_client::Heard;
 use crate::metadata::controller_error::ControllerError;
@@ -59,10 +59,10 @@ impl std::fmt::Display for Failed {
 }
 
 /// Runs for ever: brings the broker to serve, then keeps it in the cluster.
-pub(crate) async fn run(node: Arc<Shared>) {
+pub(crate) async fn run(node: Arc<Broker>) {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
-    tell_first_steps(&node).await;
+    log_first_steps(&node).await;
     loop {
         let tried = attempt(&node).await;
         let is_duplicate = matches!(
@@ -71,7 +71,7 @@ pub(crate) async fn run(node: Arc<Shared>) {
         );
         duplicate.note(is_duplicate).await;
         match tried {
-            Ok(broker_epoch) => return stay(&node, broker_epoch).await,
+            Ok(broker_epoch) => return heartbeat_loop(&node, broker_epoch).await,
             // The controller knows another life of this broker, or none.
             Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
@@ -100,7 +100,7 @@ pub(crate) async fn run(node: Arc<Shared>) {
 }
 
 /// What everything waits for at a start, once it is there.
-async fn tell_first_steps(node: &Shared) {
+async fn log_first_steps(node: &Broker) {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
     tracing::info!(event = "in_cluster", %cluster_id, node_id = %node.config.node_id, "this node belongs to a cluster");
@@ -108,12 +108,12 @@ async fn tell_first_steps(node: &Shared) {
     tracing::info!(event = "leader_known", %leader, "the metadata log has a leader");
 }
 
-async fn attempt(node: &Shared) -> Result<BrokerEpoch, Failed> {
+async fn attempt(node: &Broker) -> Result<BrokerEpoch, Failed> {
     let broker_epoch = match node.broker_epoch() {
         Some(broker_epoch) => broker_epoch,
         None => begin(node).await?,
     };
-    if let Some(news) = disk_news(node, &node.image()) {
+    if let Some(news) = disk_status_change(node, &node.image()) {
         set_status(node, broker_epoch, news).await?;
     }
     set_status(node, broker_epoch, WantedStatus::Unfenced).await?;
@@ -123,7 +123,7 @@ async fn attempt(node: &Shared) -> Result<BrokerEpoch, Failed> {
 }
 
 /// Registers, and waits until this node knows of it.
-async fn begin(node: &Shared) -> Result<BrokerEpoch, Failed> {
+async fn begin(node: &Broker) -> Result<BrokerEpoch, Failed> {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
     form(node, cluster_id).await?;
@@ -140,7 +140,7 @@ async fn begin(node: &Shared) -> Result<BrokerEpoch, Failed> {
 /// Says that the broker is there, and unfences it when it was fenced for a silence. Whoever has been
 /// replaced ends: two processes must not be one broker. While the disk hangs nothing is said, so that
 /// others take over what cannot be written here; that it is full is said.
-async fn stay(node: &Shared, broker_epoch: BrokerEpoch) {
+async fn heartbeat_loop(node: &Broker, broker_epoch: BrokerEpoch) {
     let (clock, me) = (&node.env.clock, node.config.node_id);
     let interval = node.config.broker_heartbeat_interval;
     let hung_after = node.config.broker_session_timeout / 2;
@@ -174,7 +174,7 @@ async fn stay(node: &Shared, broker_epoch: BrokerEpoch) {
                 tokio::time::sleep(RETRY_MIN).await;
             }
         }
-        if let Some(news) = disk_news(node, &image).filter(|_| !is_hung) {
+        if let Some(news) = disk_status_change(node, &image).filter(|_| !is_hung) {
             // If it comes to nothing, the image says so, and it is tried again with the next heartbeat.
             let told = set_status(node, broker_epoch, news);
             let _ = tokio::time::timeout(RETRY_MAX, told).await;
@@ -221,7 +221,7 @@ fn has_others(image: &MetadataImage, me: NodeId) -> bool {
 
 /// What the cluster does not know yet about this node's disk. A lone node does not write that it is
 /// full: nobody would take over.
-fn disk_news(node: &Shared, image: &MetadataImage) -> Option<WantedStatus> {
+fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStatus> {
     let me = node.config.node_id;
     let known = image.broker(me)?.disk_full;
     match (known, node.disk_space.is_full()) {
@@ -233,7 +233,7 @@ fn disk_news(node: &Shared, image: &MetadataImage) -> Option<WantedStatus> {
 
 /// Hands over what this broker leads, partitions and the metadata log, if there is somebody to take
 /// it. Nothing acknowledged depends on it, so it gives up soon.
-pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
+pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
     let (image, me) = (node.image(), node.config.node_id);
     let others: Vec<NodeId> = image
         .brokers()
@@ -281,7 +281,7 @@ pub(crate) async fn leave(node: &Shared, raft: &RaftNode) {
 }
 
 async fn set_status(
-    node: &Shared,
+    node: &Broker,
     broker_epoch: BrokerEpoch,
     status: WantedStatus,
 ) -> Result<(), Failed> {
@@ -300,7 +300,7 @@ async fn set_status(
 }
 
 async fn submit(
-    node: &Shared,
+    node: &Broker,
     request: ControllerRequest,
 ) -> Result<(LogIndex, ControllerResponse), Failed> {
     let answer = node.controller.submit(request);
@@ -310,14 +310,14 @@ async fn submit(
     // Perhaps the connection is dead. A broker that is registered learns that from its heartbeats.
     let leader = node.controller.current_leader();
     if let Some(leader) = leader.filter(|leader| *leader != node.config.node_id) {
-        node.peers.hang_up(leader, peer::Class::Control);
+        node.peers.hang_up(leader, peer::Channel::Control);
     }
     let unknown = ControllerError::NotController { leader: None };
     Err(Failed::Controller(unknown))
 }
 
 /// Waits until the voters have agreed on a cluster.
-async fn formed(node: &Shared) -> ClusterId {
+async fn formed(node: &Broker) -> ClusterId {
     let mut known = node.data_dir.cluster_id();
     let formed = known.wait_for(Option::is_some).await.map(|id| *id);
     match formed {
@@ -328,7 +328,7 @@ async fn formed(node: &Shared) -> ClusterId {
 }
 
 /// The first decision of a new cluster; repeating it changes nothing.
-async fn form(node: &Shared, cluster_id: ClusterId) -> Result<(), Failed> {
+async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     if node.image().cluster_id() == Some(cluster_id) {
         return Ok(());
     }
@@ -353,7 +353,7 @@ async fn form(node: &Shared, cluster_id: ClusterId) -> Result<(), Failed> {
 /// acknowledge and whom the controller elects must rest on the same number. A refusal is final, and
 /// a node without a share in this serves all the same. A number that the cluster has stays, and a node
 /// that was given another one says so.
-async fn share_min_isr(node: &Shared) -> Result<(), Failed> {
+async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
     const NAME: &str = "min.insync.replicas";
     let own = node.config.given(NAME).filter(|text| !text.is_empty());
     let Some(own) = own else {
@@ -395,7 +395,7 @@ async fn share_min_isr(node: &Shared) -> Result<(), Failed> {
     Ok(())
 }
 
-async fn register(node: &Shared, cluster_id: ClusterId) -> Result<(LogIndex, BrokerEpoch), Failed> {
+async fn register(node: &Broker, cluster_id: ClusterId) -> Result<(LogIndex, BrokerEpoch), Failed> {
     let clients = node.advertised.iter().map(|e| (e.name.as_str(), e));
     let nodes = node.internal.iter().map(|e| (peer::LISTENER, e));
     let request = ControllerRequest::RegisterBroker(RegisterBroker {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_io::net;
 use chronik_types::NodeId;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 
 /// Between two attempts: a process that starts again may listen by then.
@@ -21,7 +21,7 @@ const REFUSED: u32 = 2;
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 /// Looks after brokers that may be gone, for ever.
-pub(crate) async fn probe_suspects(node: Arc<Shared>, sessions: Arc<BrokerSessions>) {
+pub(crate) async fn probe_suspects(node: Arc<Broker>, sessions: Arc<BrokerSessions>) {
     loop {
         for suspect in sessions.suspects().await {
             if suspect != node.config.node_id {
@@ -32,7 +32,7 @@ pub(crate) async fn probe_suspects(node: Arc<Shared>, sessions: Arc<BrokerSessio
     }
 }
 
-async fn probe(node: &Shared, sessions: &BrokerSessions, suspect: NodeId) {
+async fn probe(node: &Broker, sessions: &BrokerSessions, suspect: NodeId) {
     let broker_epoch = node.image().broker(suspect).map(|b| b.broker_epoch);
     let address = node.peers.address(suspect);
     let (Some(broker_epoch), Some(address)) = (broker_epoch, address) else {

@@ -29,7 +29,7 @@ pub(crate) async fn publish(
     loop {
         let update = tokio::select! {
             biased;
-            _ = retry.tick(), if replicas.owes_class() => {
+            _ = retry.tick(), if replicas.has_pending_durability() => {
                 // Here, so that it happens between two changes.
                 let shown = Arc::clone(&image.borrow());
                 replicas.apply_configs(&shown).await;

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use chronik_controller::{ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas};
 use chronik_raft::RaftNode;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
 /// Runs for ever.
-pub(crate) async fn run(node: Arc<Shared>, raft: RaftNode) {
+pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
     tokio::join!(balance(&node, &raft), raise(&node, &raft));
 }
 
 /// Gives leaderships back to the replicas that are to have them.
-async fn balance(node: &Shared, raft: &RaftNode) {
+async fn balance(node: &Broker, raft: &RaftNode) {
     let (clock, interval) = (&node.env.clock, node.config.leader_balance_interval);
     if !node.config.leader_balance {
         return;
@@ -48,7 +48,7 @@ async fn balance(node: &Shared, raft: &RaftNode) {
 }
 
 /// Adds replicas to what coordinators keep, where a cluster has grown.
-async fn raise(node: &Shared, raft: &RaftNode) {
+async fn raise(node: &Broker, raft: &RaftNode) {
     let factor = usize::try_from(node.config.groups.offsets_replication_factor).unwrap_or(1);
     let (mut images, mut leadership) = (node.image.clone(), raft.leadership());
     let mut is_told = false;

@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::replica::partition::Partition;
 
 /// When a node looks first, at the latest; as Kafka, which leaves a start to what is urgent.
 const FIRST_MAX: Duration = Duration::from_secs(30);
 
 /// Deletes what the topics' retention does not keep, now and then.
-pub(crate) async fn run(node: &Shared) {
+pub(crate) async fn run(node: &Broker) {
     let interval = node.config.retention_check_interval;
     tokio::time::sleep(interval.min(FIRST_MAX)).await;
     let mut ticks = tokio::time::interval(interval);
@@ -33,7 +33,7 @@ pub(crate) async fn run(node: &Shared) {
 }
 
 /// Whether more is to go after a checkpoint.
-async fn apply(node: &Shared, partition: &Partition) -> bool {
+async fn apply(node: &Broker, partition: &Partition) -> bool {
     let now = node.env.clock.wall();
     let upto = match partition.positions(None) {
         Ok(positions) => positions.high_watermark,

@@ -73,9 +73,9 @@ impl Health {
             changes
         });
         // Ready and stopping have lines of their own (`node.rs`, `chronik start`).
-        let is_news = is_first && stage < Stage::Ready;
+        let should_log = is_first && stage < Stage::Ready;
         match entered {
-            true if is_news => tracing::info!(event = "stage", "{stage}"),
+            true if should_log => tracing::info!(event = "stage", "{stage}"),
             true => tracing::debug!(event = "stage", "{stage}"),
             false => {}
         }

@@ -117,7 +117,7 @@ fn exists(known: &BTreeSet<String>, name: &str) -> bool {
 }
 
 /// What loggers are to be set to, judged as one in Kafka's words.
-pub(crate) fn judge_levels(
+pub(crate) fn validate_levels(
     levels: &dyn LogLevels,
     wanted: Vec<(String, Option<String>)>,
 ) -> Result<Vec<LevelChange>, ApiError> {
@@ -125,7 +125,7 @@ pub(crate) fn judge_levels(
     let mut after = known.clone();
     let mut changes = Vec::with_capacity(wanted.len());
     for (name, level) in wanted {
-        let level = judge_level(&known, &name, level.as_deref())?;
+        let level = validate_level(&known, &name, level.as_deref())?;
         if level.is_some() {
             after.insert(name.clone());
         }
@@ -144,7 +144,7 @@ fn refused(why: String) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, why)
 }
 
-fn judge_level(
+fn validate_level(
     known: &BTreeSet<String>,
     name: &str,
     level: Option<&str>,
@@ -200,8 +200,8 @@ mod tests {
     #[test]
     fn a_request_gives_levels_to_a_hundred_loggers_at_most() {
         let log = Many(89);
-        assert!(judge_levels(&log, wanted("new", 10)).is_ok());
-        let refused = judge_levels(&log, wanted("new", 11)).expect_err("is one too many");
+        assert!(validate_levels(&log, wanted("new", 10)).is_ok());
+        let refused = validate_levels(&log, wanted("new", 11)).expect_err("is one too many");
         assert_eq!(refused.code, ErrorCode::InvalidConfig);
     }
 
@@ -209,8 +209,8 @@ mod tests {
     fn a_logger_that_has_a_level_can_be_changed_however_many_there_are() {
         for old in [99, 120] {
             let log = Many(old);
-            assert!(judge_levels(&log, wanted("old", 99)).is_ok());
-            assert!(judge_levels(&log, wanted("new", 1)).is_err());
+            assert!(validate_levels(&log, wanted("old", 99)).is_ok());
+            assert!(validate_levels(&log, wanted("new", 1)).is_err());
         }
     }
 }

@@ -9,17 +9,17 @@ const REFUSED_MAX: usize = 64;
 
 /// By who or what was refused, the reason.
 #[derive(Debug)]
-pub(crate) struct LastRefused<K>(Mutex<BTreeMap<K, String>>);
+pub(crate) struct LogOnce<K>(Mutex<BTreeMap<K, String>>);
 
-impl<K> Default for LastRefused<K> {
+impl<K> Default for LogOnce<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Ord> LastRefused<K> {
+impl<K: Ord> LogOnce<K> {
     /// Whether it was not refused before, or for another reason.
-    pub(crate) fn is_news(&self, refused: K, why: String) -> bool {
+    pub(crate) fn should_log(&self, refused: K, why: String) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if last.len() == REFUSED_MAX && !last.contains_key(&refused) {
             last.clear();
@@ -34,17 +34,17 @@ mod tests {
 
     #[test]
     fn who_comes_again_and_again_is_news_once_and_with_another_reason() {
-        let last = LastRefused::default();
-        assert!(last.is_news("a", "another cluster".to_owned()));
-        assert!(!last.is_news("a", "another cluster".to_owned()));
-        assert!(last.is_news("a", "another secret".to_owned()));
-        assert!(last.is_news("b", "another secret".to_owned()));
+        let last = LogOnce::default();
+        assert!(last.should_log("a", "another cluster".to_owned()));
+        assert!(!last.should_log("a", "another cluster".to_owned()));
+        assert!(last.should_log("a", "another secret".to_owned()));
+        assert!(last.should_log("b", "another secret".to_owned()));
     }
 
     #[test]
     fn so_many_are_remembered_and_no_more() {
-        let last = LastRefused::default();
-        let refuse = |who| last.is_news(who, "unknown".to_owned());
+        let last = LogOnce::default();
+        let refuse = |who| last.should_log(who, "unknown".to_owned());
         assert!((0..REFUSED_MAX).all(refuse));
         assert!(!refuse(0));
         assert!(refuse(REFUSED_MAX));

@@ -438,7 +438,7 @@ async fn a_controller_that_stops_is_replaced_before_it_is_gone() {
     let mut nodes = Vec::from(nodes);
     let led = async {
         loop {
-            let leads = |node: &Node| node.onlooker().is_controller();
+            let leads = |node: &Node| node.inspector().is_controller();
             if let Some(at) = nodes.iter().position(leads) {
                 break at;
             }
@@ -447,7 +447,7 @@ async fn a_controller_that_stops_is_replaced_before_it_is_gone() {
     };
     let at = in_time("a node leads", led).await;
     let stopped = nodes.remove(at);
-    let (seen, member) = (stopped.onlooker(), stopped.onlooker().member());
+    let (seen, member) = (stopped.inspector(), stopped.inspector().member());
     stopped.shutdown().await;
     // One that hands nothing over ends as the leader, and the others have to miss it.
     assert_ne!(seen.leadership().leader, member);
@@ -484,7 +484,7 @@ async fn who_stopped_last_leads_again_while_one_that_stopped_before_is_away() {
     let (one, three) = (cluster.start(1).await, cluster.start(3).await);
     ready(&[&one, &three]).await;
     in_sync(&one, "kept", 2).await;
-    let image = three.onlooker().image().unwrap();
+    let image = three.inspector().image().unwrap();
     for (_, state) in image.topic("kept").unwrap().partitions() {
         assert_eq!(state.leader, Some(NodeId::new(3)), "{state:?}");
         assert_eq!(state.unclean_epoch, None, "{state:?}");

@@ -8,7 +8,7 @@ use chronik_io::Rng;
 use chronik_types::PartitionId;
 
 use super::disks::{self, Damage};
-use super::{NODES, all_vote, is_whole, onlookers, strangers};
+use super::{NODES, all_vote, inspectors, is_whole, strangers};
 use crate::clients::TOPIC;
 use crate::machine::{Machine, place, skew_of};
 use crate::trouble::{Trouble, coin, millis};
@@ -98,7 +98,7 @@ impl FromStr for Kind {
 
 /// One blow, and how long it lasts where it lasts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Blow {
+pub(super) enum Fault {
     Machine {
         at: usize,
         trouble: Trouble,
@@ -146,7 +146,7 @@ pub(super) enum Blow {
     },
 }
 
-impl Blow {
+impl Fault {
     pub(super) fn draw(world: &World<'_>, only: Option<Kind>) -> Option<Self> {
         let kind = only.unwrap_or_else(|| Kind::draw(&world.rng));
         let damage = |damage| Self::Damage {
@@ -327,7 +327,7 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
             holders.any(|node| place(*node) != at)
         })
     };
-    let nodes = onlookers(world);
+    let nodes = inspectors(world);
     let all_know = nodes.iter().all(|node| {
         let image = node.image();
         image.is_some_and(|image| others_have_all(&image) && all_vote(node, &image))
@@ -337,7 +337,7 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
         .iter()
         .find_map(|node| Some(node.voters()).filter(|v| !v.is_empty()));
     let is_known = |machine: &Machine| {
-        let member = machine.onlooker().and_then(|node| node.member());
+        let member = machine.inspector().and_then(|node| node.member());
         machine.disk_changes == 0
             || member.is_some_and(|member| voters.iter().flatten().any(|voter| *voter == member))
     };
@@ -351,8 +351,10 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
 
 /// Whether everybody knows that the node of a machine is gone, or has come back.
 fn is_missed(world: &World<'_>, at: usize) -> bool {
-    let present = world.machines[at].onlooker().and_then(|node| node.member());
-    onlookers(world).iter().all(|node| {
+    let present = world.machines[at]
+        .inspector()
+        .and_then(|node| node.member());
+    inspectors(world).iter().all(|node| {
         let image = node.image();
         let known = image.as_ref().and_then(|image| {
             let mut brokers = image.brokers();
@@ -392,7 +394,7 @@ pub(super) fn any(world: &World<'_>) -> usize {
 /// Where the first partition is led, as far as somebody knows.
 fn leader(world: &World<'_>) -> usize {
     let fallback = any(world);
-    let image = onlookers(world).into_iter().find_map(|node| node.image());
+    let image = inspectors(world).into_iter().find_map(|node| node.image());
     let leader = image.and_then(|image| {
         let topic = image.topic(TOPIC)?;
         topic.partition(PartitionId::new(0))?.leader
@@ -402,7 +404,7 @@ fn leader(world: &World<'_>) -> usize {
 
 fn controller(world: &World<'_>) -> usize {
     let fallback = any(world);
-    let leads = |machine: &Machine| machine.onlooker().is_some_and(|node| node.is_controller());
+    let leads = |machine: &Machine| machine.inspector().is_some_and(|node| node.is_controller());
     let found = world.nodes().iter().position(leads);
     found.unwrap_or(fallback)
 }

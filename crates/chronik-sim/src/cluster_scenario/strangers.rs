@@ -16,12 +16,12 @@ use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Rng;
 use chronik_io::net::{self, TcpStream};
 use chronik_raft::{Member, write_member};
-use chronik_server::Onlooker;
+use chronik_server::Inspector;
 use chronik_types::{ClusterId, DirectoryId, NodeId, Uuid};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::onlookers;
+use super::inspectors;
 use crate::recorder::Recorder;
 use crate::trouble::coin;
 use crate::world::World;
@@ -54,8 +54,8 @@ const DESCRIBE_QUORUM: u16 = 10_110;
 
 /// Somebody begins to call at a machine, and goes on for a while.
 pub(super) fn call_at(world: &mut World<'_>, at: usize, lasts: Duration) {
-    let nodes = onlookers(world);
-    let images = nodes.iter().filter_map(Onlooker::image);
+    let nodes = inspectors(world);
+    let images = nodes.iter().filter_map(Inspector::image);
     let newest = images.max_by_key(|image| image.applied());
     let free = HOSTS.into_iter().find(|host| !world.is_taken(host));
     if let (Some(image), Some(host)) = (newest, free) {

@@ -12,12 +12,12 @@ const ENTRIES_MAX: usize = 100_000;
 const BYTES_MAX: usize = 64 << 20;
 
 /// What is left for one answer. The resource that takes the last of it is answered whole.
-pub(super) struct Room {
+pub(super) struct SizeLimit {
     entries: usize,
     bytes: usize,
 }
 
-impl Default for Room {
+impl Default for SizeLimit {
     fn default() -> Self {
         Self {
             entries: ENTRIES_MAX,
@@ -26,7 +26,7 @@ impl Default for Room {
     }
 }
 
-impl Room {
+impl SizeLimit {
     pub(super) fn is_used_up(&self) -> bool {
         self.entries == 0 || self.bytes == 0
     }
@@ -53,10 +53,10 @@ mod tests {
 
     /// How many resources with such configurations are answered, of at most 200,000.
     fn answered(configs: &[DescribeConfigsResourceResult]) -> usize {
-        let mut room = Room::default();
+        let mut size_limit = SizeLimit::default();
         let asked = (0..200_000).take_while(|_| {
-            let has_room = !room.is_used_up();
-            room.take(configs);
+            let has_room = !size_limit.is_used_up();
+            size_limit.take(configs);
             has_room
         });
         asked.count()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_io::task;
-use chronik_log::{Loan, LogRead, PartitionLog, ReadError};
+use chronik_log::{FileRegion, LogRead, PartitionLog, ReadError};
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
@@ -15,7 +15,7 @@ use chronik_protocol::generated::fetch_response::{
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
 use super::{Context, size};
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
 use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError, Positions};
@@ -70,7 +70,7 @@ impl From<PartitionError> for Refusal {
 /// Whole batches.
 enum Records {
     Read(Bytes),
-    Lent(Loan),
+    ZeroCopy(FileRegion),
 }
 
 impl From<LogRead> for Records {
@@ -208,7 +208,7 @@ impl Plan {
         let answer = |data| PartitionAnswer {
             key: partition.key.clone(),
             data,
-            loan: None,
+            region: None,
         };
         let held = match &partition.found {
             Ok(held) => held,
@@ -279,8 +279,8 @@ impl Plan {
                 data.records = Some(records);
                 answer(data)
             }
-            Ok(Records::Lent(loan)) => PartitionAnswer {
-                loan: Some(loan),
+            Ok(Records::ZeroCopy(region)) => PartitionAnswer {
+                region: Some(region),
                 ..answer(data)
             },
             Err(code) => {
@@ -345,13 +345,13 @@ async fn read_records(
     let upto = positions.high_watermark;
     let log = &partition.log;
     let read = match log.is_recent(from) {
-        true => match log.lend(from, max_bytes, upto) {
-            Some(loan) => Ok(Records::Lent(loan)),
+        true => match log.read_zero_copy(from, max_bytes, upto) {
+            Some(region) => Ok(Records::ZeroCopy(region)),
             None => log
                 .read(from, max_bytes, upto, at_least_one)
                 .map(Into::into),
         },
-        false => read_old(&context.node, log, from, max_bytes, upto, at_least_one).await,
+        false => read_cold(&context.node, log, from, max_bytes, upto, at_least_one).await,
     };
     match read {
         Ok(records) => Ok(records),
@@ -367,18 +367,18 @@ async fn read_records(
 
 /// Reads what was not appended lately: where its bytes are in memory here, else on a thread of the
 /// pool, so that a read from the disk never delays another client.
-async fn read_old(
-    node: &Shared,
+async fn read_cold(
+    node: &Broker,
     log: &Arc<PartitionLog>,
     from: Offset,
     max_bytes: usize,
     upto: Offset,
     at_least_one: bool,
 ) -> Result<Records, ReadError> {
-    let _turn = node.old_reads.turn(&node.env.clock).await;
-    if let Some(loan) = log.lend(from, max_bytes, upto) {
-        node.old_reads.spend(node.env.clock.now(), loan.len());
-        return Ok(Records::Lent(loan));
+    let _turn = node.cold_reads.turn(&node.env.clock).await;
+    if let Some(region) = log.read_zero_copy(from, max_bytes, upto) {
+        node.cold_reads.spend(node.env.clock.now(), region.len());
+        return Ok(Records::ZeroCopy(region));
     }
     let here = log.read_resident(from, max_bytes, upto, at_least_one);
     let read = match here.transpose() {
@@ -389,7 +389,7 @@ async fn read_old(
         }
     }?;
     let bytes = read.batches.len();
-    node.old_reads.spend(node.env.clock.now(), bytes);
+    node.cold_reads.spend(node.env.clock.now(), bytes);
     Ok(read.into())
 }
 

@@ -19,7 +19,7 @@ const SERIES_MAX: usize = 10_000;
 /// Longest name of a group in a label, in bytes.
 const LABEL_MAX: usize = 255;
 /// What a page holds at most.
-const PAGE: ViewRoom = ViewRoom {
+const PAGE: PageLimits = PageLimits {
     groups: 1_000,
     offsets: 10_000,
     left_out: 0,
@@ -39,7 +39,7 @@ enum OffsetsOf {
 
 /// How much a page about groups may still hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct ViewRoom {
+struct PageLimits {
     groups: usize,
     offsets: usize,
     /// Groups that found no room.
@@ -199,17 +199,17 @@ impl GroupCoordinator {
         let _alone = self.page.lock().await;
         let mut groups = Vec::new();
         let mut unavailable = Vec::new();
-        let mut room = PAGE;
+        let mut limit = PAGE;
         for shard in shards {
             let group = group.map(Str::from);
             let look = move |shard: &GroupShard| match group {
-                Some(group) => (Vec::from_iter(shard.group(&group, room.offsets)), room),
-                None => views(shard, room),
+                Some(group) => (Vec::from_iter(shard.group(&group, limit.offsets)), limit),
+                None => views(shard, limit),
             };
             match self.runtime.look(shard, look).await {
                 Ok((views, left)) => {
                     groups.extend(views);
-                    room = left;
+                    limit = left;
                 }
                 Err(code) => {
                     unavailable.push(json!({"shard": shard.get(), "error": code.name()}));
@@ -224,25 +224,25 @@ impl GroupCoordinator {
             .map(|view| self.of_group(image, view, is_one, &mut assigned_left));
         json!({
             "groups": groups.collect::<Vec<_>>(),
-            "groups_left_out": room.left_out,
+            "groups_left_out": limit.left_out,
             "unavailable": unavailable,
         })
     }
 
-    /// `room` is how many topics and partitions may still be told as those of members.
+    /// `limit` is how many topics and partitions may still be told as those of members.
     fn of_group(
         &self,
         image: &MetadataImage,
         view: &GroupView,
         with_events: bool,
-        room: &mut usize,
+        limit: &mut usize,
     ) -> Value {
         // Until then its members have what an earlier generation gave them, or nothing.
         let is_assigned =
             view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
             let assigned = match is_assigned {
-                true => assigned(&member.assignment, room),
+                true => assigned(&member.assignment, limit),
                 false => None,
             };
             json!({
@@ -312,21 +312,21 @@ impl GroupCoordinator {
 }
 
 /// Groups as far as there is room, and the room that is left.
-fn views(shard: &GroupShard, mut room: ViewRoom) -> (Vec<GroupView>, ViewRoom) {
+fn views(shard: &GroupShard, mut limit: PageLimits) -> (Vec<GroupView>, PageLimits) {
     let mut views = Vec::new();
     for id in shard.group_ids() {
-        if room.groups == 0 || room.offsets == 0 {
-            room.left_out += 1;
+        if limit.groups == 0 || limit.offsets == 0 {
+            limit.left_out += 1;
             continue;
         }
-        if let Some(mut view) = shard.group(id, room.offsets) {
+        if let Some(mut view) = shard.group(id, limit.offsets) {
             view.events.clear();
-            room.groups -= 1;
-            room.offsets -= view.offsets.len();
+            limit.groups -= 1;
+            limit.offsets -= view.offsets.len();
             views.push(view);
         }
     }
-    (views, room)
+    (views, limit)
 }
 
 /// So many groups of a shard at most: those with members first.
@@ -369,15 +369,15 @@ impl Reach {
 
 /// The partitions that a consumer was given, by topic. None if they cannot be read, or are more than
 /// there is room for.
-fn assigned(assignment: &Bytes, room: &mut usize) -> Option<Vec<Value>> {
+fn assigned(assignment: &Bytes, limit: &mut usize) -> Option<Vec<Value>> {
     let limits = Limits {
-        elements_max: *room,
+        elements_max: *limit,
         ..Limits::default()
     };
     let read = decode_assignment(assignment, limits).ok()?;
     let topics = read.assigned_partitions.iter();
     let named: usize = topics.clone().map(|of| 1 + of.partitions.len()).sum();
-    *room = room.saturating_sub(named);
+    *limit = limit.saturating_sub(named);
     let topics = topics.map(|of| json!({"topic": of.topic.as_str(), "partitions": of.partitions}));
     Some(topics.collect())
 }
@@ -456,12 +456,12 @@ mod tests {
         let bytes = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x03\xff\xff\xff\xff";
         let given = Bytes::from_static(bytes);
         let told = json!([{"topic": "t", "partitions": [0, 3]}]);
-        let mut room = 4;
-        assert_eq!(json!(assigned(&given, &mut room)), told);
-        assert_eq!(room, 1);
-        assert_eq!(assigned(&given, &mut room), None);
-        assert_eq!(assigned(&Bytes::from_static(b"\0"), &mut room), None);
-        assert_eq!(assigned(&Bytes::new(), &mut room), Some(Vec::new()));
+        let mut limit = 4;
+        assert_eq!(json!(assigned(&given, &mut limit)), told);
+        assert_eq!(limit, 1);
+        assert_eq!(assigned(&given, &mut limit), None);
+        assert_eq!(assigned(&Bytes::from_static(b"\0"), &mut limit), None);
+        assert_eq!(assigned(&Bytes::new(), &mut limit), Some(Vec::new()));
     }
 
     #[test]

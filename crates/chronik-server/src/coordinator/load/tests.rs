@@ -15,7 +15,7 @@ use chronik_types::{
 };
 
 use super::*;
-use crate::replica::replication::wire::Held;
+use crate::replica::replication::wire::FollowerOffsets;
 use crate::testing;
 
 const NODE: NodeId = NodeId::new(1);
@@ -92,7 +92,7 @@ impl Led {
             _logs: logs,
         };
         led.register(0, isr, elr);
-        let held = Held {
+        let held = FollowerOffsets {
             log_start: Offset::ZERO,
             log_end: end,
             durable_end: Some(end),
@@ -100,7 +100,7 @@ impl Led {
         };
         let copied = led
             .partition
-            .on_copied(OTHER, BrokerEpoch::new(1), EPOCH, &held);
+            .on_follower_offsets(OTHER, BrokerEpoch::new(1), EPOCH, &held);
         copied.unwrap();
         led
     }

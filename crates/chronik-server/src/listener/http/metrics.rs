@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use chronik_types::TopicId;
 
-use crate::broker::Shared;
+use crate::broker::Broker;
 use crate::telemetry::metrics::PartitionCounts;
 
-pub(super) async fn render(node: &Shared) -> String {
+pub(super) async fn render(node: &Broker) -> String {
     let groups = node.groups.metrics(&node.image()).await;
     let logs = node.replicas.logs().stats();
     let partitions = node.replicas.all();

@@ -201,7 +201,7 @@ async fn a_member_asks_the_others_of_its_metadata_log_and_whom_its_settings_name
     assert!(known.is_ok(), "the log has members");
 
     let same = Voter {
-        node_id: ANYBODY,
+        node_id: ANY_NODE,
         ..three.clone()
     };
     for (named, asked) in [

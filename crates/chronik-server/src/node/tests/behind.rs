@@ -17,16 +17,16 @@ use crate::net::Frame;
 const OTHER: NodeId = NodeId::new(2);
 const FIRST: PartitionId = PartitionId::new(0);
 
-async fn submit(shared: &Shared, request: ControllerRequest) -> (LogIndex, ControllerResponse) {
-    shared.controller.submit(request).await.unwrap()
+async fn submit(broker: &Broker, request: ControllerRequest) -> (LogIndex, ControllerResponse) {
+    broker.controller.submit(request).await.unwrap()
 }
 
-async fn register_other(shared: &Shared) -> BrokerEpoch {
+async fn register_other(broker: &Broker) -> BrokerEpoch {
     let register = ControllerRequest::RegisterBroker(RegisterBroker {
         node: OTHER,
-        cluster_id: shared.cluster_id().unwrap(),
-        incarnation_id: shared.env.rng.uuid(),
-        directory_id: DirectoryId::new(shared.env.rng.uuid()),
+        cluster_id: broker.cluster_id().unwrap(),
+        incarnation_id: broker.env.rng.uuid(),
+        directory_id: DirectoryId::new(broker.env.rng.uuid()),
         directory_state: DirectoryState::Intact,
         previous_broker_epoch: None,
         damaged: Vec::new(),
@@ -35,24 +35,24 @@ async fn register_other(shared: &Shared) -> BrokerEpoch {
         rack: None,
         features: features::supported(),
     });
-    let (_, answer) = submit(shared, register).await;
+    let (_, answer) = submit(broker, register).await;
     let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = answer else {
         panic!("another answer: {answer:?}")
     };
     broker_epoch
 }
 
-async fn set_other(shared: &Shared, broker_epoch: BrokerEpoch, status: WantedStatus) -> LogIndex {
+async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedStatus) -> LogIndex {
     let update = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
         node: OTHER,
         broker_epoch,
         status,
     });
-    submit(shared, update).await.0
+    submit(broker, update).await.0
 }
 
 /// The error codes of a request's answer, those of success too.
-async fn ask<R: Request>(node: Arc<Shared>, version: i16, request: R) -> Vec<i16> {
+async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
     let frame = Frame {
         bytes: frame.into_bytes().slice(4..),
@@ -90,8 +90,8 @@ async fn serves_who_is_ahead<R: Request>(
     version: i16,
     request: impl FnOnce(i32) -> R,
 ) {
-    let (shared, me) = (&node.shared, node.shared.config.node_id);
-    set_other(shared, other, WantedStatus::Unfenced).await;
+    let (broker, me) = (&node.broker, node.broker.config.node_id);
+    set_other(broker, other, WantedStatus::Unfenced).await;
     let create = ControllerRequest::CreateTopics(CreateTopics {
         topics: vec![CreatableTopic {
             name: topic.to_owned(),
@@ -102,11 +102,11 @@ async fn serves_who_is_ahead<R: Request>(
         }],
         validate_only: false,
     });
-    let (created, _) = submit(shared, create).await;
-    shared.published(created).await;
-    let id = shared.image().topic(topic).unwrap().id;
-    let held = shared.replicas.get(id, FIRST).unwrap().hold().await;
-    let taken_over = set_other(shared, other, WantedStatus::Fenced).await;
+    let (created, _) = submit(broker, create).await;
+    broker.published(created).await;
+    let id = broker.image().topic(topic).unwrap().id;
+    let held = broker.replicas.get(id, FIRST).unwrap().hold().await;
+    let taken_over = set_other(broker, other, WantedStatus::Fenced).await;
     let mut images = node.raft.image();
     let newest = images.wait_for(|image| image.applied() >= Some(taken_over));
     let newest = Arc::clone(&*newest.await.unwrap());
@@ -114,7 +114,7 @@ async fn serves_who_is_ahead<R: Request>(
     assert_eq!(led.leader, Some(me));
 
     let request = request(led.leader_epoch.get());
-    let mut answer = pin!(ask(Arc::clone(shared), version, request));
+    let mut answer = pin!(ask(Arc::clone(broker), version, request));
     tokio::select! {
         biased;
         codes = &mut answer => panic!("{topic} is refused by an old image: {codes:?}"),
@@ -131,9 +131,9 @@ async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
     let (node, _ended) = alone(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
-    let other = register_other(&node.shared).await;
+    let other = register_other(&node.broker).await;
 
-    let now = node.shared.env.clock.wall().as_millis();
+    let now = node.broker.env.clock.wall().as_millis();
     let mut batch = BatchBuilder::new(Codec::None);
     batch.push(now, None, Some(b"a record"), &[]).unwrap();
     let records = Some(batch.build().unwrap());

@@ -15,10 +15,10 @@ impl ReplicaManager {
     /// What a broker's configurations say counts for its logs, and for what topics do not say
     /// themselves.
     pub(crate) async fn apply_configs(&self, image: &MetadataImage) {
-        self.owes_class.store(false, Ordering::Relaxed);
+        self.has_pending_durability.store(false, Ordering::Relaxed);
         let config = &*self.config;
-        let upkeep = BrokerSettings { image, config }.log_upkeep();
-        self.logs.set_upkeep(upkeep);
+        let upkeep = BrokerSettings { image, config }.log_maintenance();
+        self.logs.set_maintenance(upkeep);
         for topic in image.topics() {
             self.apply_config(image, topic).await;
         }
@@ -33,37 +33,37 @@ impl ReplicaManager {
                 continue;
             };
             partition.log.set_config(config.clone());
-            self.apply_class(&partition, class).await;
+            self.apply_durability(&partition, class).await;
             let rules = produce_rules(image, &self.config, topic, id);
             partition.set_rules(Arc::new(rules), told.leader_epoch);
-            if partition.log.class() == class {
+            if partition.log.durability() == class {
                 // Only now that its leader commits by that class.
-                partition.owe_class(None);
+                partition.set_pending_durability(None);
             }
             // By another class others may be in sync.
-            partition.look_at_followers();
+            partition.check_followers();
         }
     }
 
     /// Whether a log could not be given its class, as on a full disk: [`Self::apply_configs`] tries again.
-    pub(crate) fn owes_class(&self) -> bool {
-        self.owes_class.load(Ordering::Relaxed)
+    pub(crate) fn has_pending_durability(&self) -> bool {
+        self.has_pending_durability.load(Ordering::Relaxed)
     }
 
     /// Returns once what was written under the old class is durable, so that the first acknowledgement
     /// under a stronger one tells the truth.
-    async fn apply_class(&self, held: &Partition, class: Durability) {
-        if held.log.class() == class || held.log.is_offline() {
+    async fn apply_durability(&self, held: &Partition, class: Durability) {
+        if held.log.durability() == class || held.log.is_offline() {
             return;
         }
         let (topic, partition) = (&held.topic, held.partition);
-        match held.set_class(class).await {
+        match held.set_durability(class).await {
             Ok(()) => {
                 tracing::info!(event = "durability_changed", %topic, %partition, durability = %class, "the durability class changed");
             }
             Err(error) => {
-                self.owes_class.store(true, Ordering::Relaxed);
-                if held.owe_class(Some(class)).is_none() {
+                self.has_pending_durability.store(true, Ordering::Relaxed);
+                if held.set_pending_durability(Some(class)).is_none() {
                     tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "the durability class stays for now");
                 }
             }

@@ -8,11 +8,11 @@ use chronik_log::{PartitionKey, PartitionLog};
 use chronik_types::{PartitionId, TopicId, TopicName};
 
 use super::ReplicaManager;
-use crate::replica::replication::Key;
+use crate::replica::replication::TopicIdPartition;
 
 impl ReplicaManager {
     /// A deleted topic's partitions serve no more. Returns them: their logs are still there.
-    pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<Key> {
+    pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<TopicIdPartition> {
         self.unopened_mut().retain(|(id, _)| *id != topic);
         self.traffic.forget(topic);
         let mut partitions = self
@@ -21,7 +21,7 @@ impl ReplicaManager {
             .unwrap_or_else(PoisonError::into_inner);
         let first = (topic, PartitionId::new(0));
         let last = (topic, PartitionId::new(i32::MAX));
-        let keys: Vec<Key> = partitions
+        let keys: Vec<TopicIdPartition> = partitions
             .range(first..=last)
             .map(|(key, _)| *key)
             .collect();
@@ -42,7 +42,7 @@ impl ReplicaManager {
             let topic = image.topic_by_id(key.topic_id);
             topic.is_none_or(|topic| topic.partition(key.partition).is_none())
         });
-        let strays: Vec<Key> = strays
+        let strays: Vec<TopicIdPartition> = strays
             .inspect(|key| tracing::info!(event = "stray_log", topic = %key.topic, partition = %key.partition, "deleting the log of a deleted topic"))
             .map(|key| (key.topic_id, key.partition))
             .collect();
@@ -115,7 +115,7 @@ impl ReplicaManager {
     /// come back to this node, it is set aside: it is of an earlier time, and others may lack it.
     pub(super) async fn forget_damaged(
         &self,
-        key: Key,
+        key: TopicIdPartition,
         topic: &TopicName,
         told: &PartitionRegistration,
     ) {
@@ -128,7 +128,7 @@ impl ReplicaManager {
         self.delete_logs(vec![key]).await;
     }
 
-    fn retire_partition(&self, key: Key) {
+    fn retire_partition(&self, key: TopicIdPartition) {
         let held = self
             .partitions
             .write()
@@ -140,7 +140,7 @@ impl ReplicaManager {
     }
 
     /// Deletes logs together, so that they share the journal's windows.
-    pub(super) async fn delete_logs(&self, keys: Vec<Key>) {
+    pub(super) async fn delete_logs(&self, keys: Vec<TopicIdPartition>) {
         let mut deletions = tokio::task::JoinSet::new();
         for (topic, partition) in keys {
             let logs = self.logs.clone();

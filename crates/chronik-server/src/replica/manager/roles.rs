@@ -9,7 +9,7 @@ use chronik_types::{BrokerEpoch, PartitionId};
 
 use super::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, registration};
-use crate::replica::replication::Key;
+use crate::replica::replication::TopicIdPartition;
 use crate::settings::topic::{log_config, produce_rules};
 
 impl ReplicaManager {
@@ -71,7 +71,11 @@ impl ReplicaManager {
     /// elected leader, since the metadata knows what this process has lost. After an unclean election
     /// that this replica has not followed, nobody else may have what is left here, unless the partition
     /// has only come back to this node: nobody counts on what it had before.
-    fn is_better_elsewhere(&self, (topic, id): Key, told: &PartitionRegistration) -> bool {
+    fn is_better_elsewhere(
+        &self,
+        (topic, id): TopicIdPartition,
+        told: &PartitionRegistration,
+    ) -> bool {
         let is_led = told.leader.is_some_and(|leader| leader != self.node);
         let counts_here = told.isr.contains(&self.node) || told.elr.contains(&self.node);
         let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());

@@ -92,7 +92,7 @@ async fn a_log_gets_the_class_of_its_topic_at_a_start_though_no_configuration_na
     let mut image = MetadataImage::default();
     decide(&manager, &mut image, topic).await;
     decide(&manager, &mut image, vec![broker(NODE)]).await;
-    assert_eq!(log.unwrap().class(), Durability::QuorumFsync);
+    assert_eq!(log.unwrap().durability(), Durability::QuorumFsync);
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ fn set_aside(dir: &std::path::Path) -> usize {
 }
 
 /// This node leads a partition in an epoch, and nobody else has it.
-fn led_alone((topic, partition): Key, epoch: i32) -> MetadataRecord {
+fn led_alone((topic, partition): TopicIdPartition, epoch: i32) -> MetadataRecord {
     MetadataRecord::PartitionChanged {
         topic,
         partition,
@@ -186,7 +186,12 @@ fn min_isr(topic: &TopicName, value: &str) -> MetadataRecord {
 }
 
 /// Led here, with so many states before it.
-fn led_with(key: Key, isr: Vec<NodeId>, elr: Vec<NodeId>, epoch: i32) -> MetadataRecord {
+fn led_with(
+    key: TopicIdPartition,
+    isr: Vec<NodeId>,
+    elr: Vec<NodeId>,
+    epoch: i32,
+) -> MetadataRecord {
     MetadataRecord::PartitionChanged {
         topic: key.0,
         partition: key.1,
@@ -391,7 +396,10 @@ async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEp
 }
 
 /// The other node leads a partition alone, which this one had led.
-fn led_by_other((topic, partition): Key, unclean_epoch: Option<LeaderEpoch>) -> MetadataRecord {
+fn led_by_other(
+    (topic, partition): TopicIdPartition,
+    unclean_epoch: Option<LeaderEpoch>,
+) -> MetadataRecord {
     MetadataRecord::PartitionChanged {
         topic,
         partition,
@@ -482,5 +490,5 @@ async fn who_left_before_this_process_was_a_broker_may_have_left_long_ago() {
     };
     decide(&manager, &mut image, vec![fenced, broker(NODE)]).await;
     assert!(!image.is_active(OTHER) && image.is_active(NODE));
-    assert!(!manager.replication().has_just_left(OTHER));
+    assert!(!manager.replication().is_recently_fenced(OTHER));
 }

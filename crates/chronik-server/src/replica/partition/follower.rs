@@ -14,10 +14,10 @@ use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset};
 
 use super::{CurrentLeader, Partition, PartitionError, Positions, Role, State};
 use crate::replica::replication::fetcher::Source;
-use crate::replica::replication::wire::Part;
+use crate::replica::replication::wire::ReplicaFetchPartition;
 
 /// Between two looks whether there is room again: each brings records that may be of no use.
-const NO_ROOM_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a fetcher is to ask for next.
 pub(crate) enum NextFetch {
@@ -30,7 +30,7 @@ pub(crate) enum NextFetch {
 
 /// What follows from a leader's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AfterPart {
+pub(crate) enum AfterFetch {
     /// There is more in the log, to be told.
     Appended,
     Nothing,
@@ -58,7 +58,8 @@ impl<'a> View<'a> {
             log_start: offsets.log_start,
             log_end: offsets.log_end,
             // In `quorum-memory` it says where the log ends, not what is synced.
-            durable_end: (log.class() == Durability::QuorumFsync).then_some(offsets.durable_end),
+            durable_end: (log.durability() == Durability::QuorumFsync)
+                .then_some(offsets.durable_end),
             last_epoch: (offsets.log_end > offsets.log_start)
                 .then(|| log.epoch_at(Offset::new(last)))
                 .flatten(),
@@ -167,38 +168,38 @@ impl Partition {
     }
 
     /// Carries out what the leader sent in this epoch. Records go into the log at once.
-    pub(crate) fn on_part(
+    pub(crate) fn on_fetch_response(
         self: &Arc<Self>,
         leader: NodeId,
         epoch: LeaderEpoch,
-        part: &Part,
-    ) -> AfterPart {
+        part: &ReplicaFetchPartition,
+    ) -> AfterFetch {
         let now = self.replication.clock.now();
         let mut state = self.lock();
         let state = &mut *state;
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
-            return AfterPart::Changing;
+            return AfterFetch::Changing;
         };
         let view = View::new(&self.log);
         // The stream has brought everything up to here, so this is what is answered.
         let Some(asked) = view.with(|log| follower.next_fetch(now, log)) else {
-            return AfterPart::Changing;
+            return AfterFetch::Changing;
         };
         let effect = view.with(|log| follower.on_answer(now, &asked, &part.answer, log));
         match effect {
-            FollowerEffect::None => AfterPart::Nothing,
+            FollowerEffect::None => AfterFetch::Nothing,
             FollowerEffect::Advance(progress) => {
                 self.advance_to(state, progress);
-                AfterPart::Nothing
+                AfterFetch::Nothing
             }
             FollowerEffect::Append { epoch_max } => {
-                let appended = self.append_copied(&part.records, epoch_max);
+                let appended = self.append_replicated(&part.records, epoch_max);
                 // Also without the records: what the leader has deleted makes room for them.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
-                    Ok(()) => AfterPart::Appended,
-                    Err(pause) => AfterPart::Pause(follower.on_failed(now) + pause),
+                    Ok(()) => AfterFetch::Appended,
+                    Err(pause) => AfterFetch::Pause(follower.on_failed(now) + pause),
                 };
                 if let Some(progress) = progress {
                     self.advance_to(state, progress);
@@ -207,23 +208,23 @@ impl Partition {
             }
             FollowerEffect::TruncateTo(to) => self.change(follower, leader, Change::Truncate(to)),
             FollowerEffect::ResetTo(to) => self.change(follower, leader, Change::Reset(to)),
-            FollowerEffect::Pause(until) => AfterPart::Pause(until),
-            FollowerEffect::AwaitMetadata => AfterPart::Changing,
+            FollowerEffect::Pause(until) => AfterFetch::Pause(until),
+            FollowerEffect::AwaitMetadata => AfterFetch::Changing,
             FollowerEffect::CommittedDataMissing {
                 truncate_to,
                 high_watermark,
             } => {
                 tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks what this replica knows to be committed: its log is left as it is");
-                AfterPart::Changing
+                AfterFetch::Changing
             }
         }
     }
 
     /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
-    fn append_copied(&self, records: &Bytes, epoch_max: LeaderEpoch) -> Result<(), Duration> {
+    fn append_replicated(&self, records: &Bytes, epoch_max: LeaderEpoch) -> Result<(), Duration> {
         // What groups and the metadata need is what the reserve is kept for.
-        if !self.topic.is_internal() && self.has_no_room() {
-            return Err(NO_ROOM_PAUSE);
+        if !self.topic.is_internal() && self.is_disk_full() {
+            return Err(DISK_FULL_PAUSE);
         }
         let wall = self.replication.clock.wall();
         let appended = self
@@ -233,13 +234,13 @@ impl Partition {
             tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "records of the leader cannot be appended; it is tried again");
             match error {
                 // There may be no room, or no descriptor.
-                AppendError::Storage(_) => NO_ROOM_PAUSE,
+                AppendError::Storage(_) => DISK_FULL_PAUSE,
                 _ => Duration::ZERO,
             }
         })
     }
 
-    fn has_no_room(&self) -> bool {
+    fn is_disk_full(&self) -> bool {
         let now = self.replication.clock.wall().as_millis();
         self.replication.disk_space.is_reserve_used(now)
     }
@@ -255,7 +256,7 @@ impl Partition {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {
                         if let Some(source) = source {
-                            source.marks.mark(partition.key());
+                            source.dirty.mark(partition.key());
                         }
                     }
                     Err(error) => {
@@ -274,11 +275,11 @@ impl Partition {
         follower: &mut Follower,
         leader: NodeId,
         change: Change,
-    ) -> AfterPart {
+    ) -> AfterFetch {
         // Under the partition's lock: whoever makes it lead waits for this.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
             // It is getting another class. The leader will say the same again.
-            return AfterPart::Pause(follower.on_failed(self.replication.clock.now()));
+            return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
         let partition = Arc::clone(self);
         tokio::spawn(async move {
@@ -295,14 +296,14 @@ impl Partition {
             drop(guard);
             partition.on_changed(leader, done).await;
         });
-        AfterPart::Changing
+        AfterFetch::Changing
     }
 
     /// Gives the log another durability class, between truncations: it would refuse during one, and
     /// promise less than its topic does from then on (I1).
-    pub(crate) async fn set_class(&self, class: Durability) -> Result<(), LogError> {
+    pub(crate) async fn set_durability(&self, class: Durability) -> Result<(), LogError> {
         let _alone = self.changing.lock().await;
-        self.log.set_class(class).await
+        self.log.set_durability(class).await
     }
 
     async fn on_changed(&self, leader: NodeId, done: Result<(), LogError>) {
@@ -329,7 +330,7 @@ impl Partition {
             clock.sleep_until(until + Duration::from_millis(1)).await;
         }
         if let Some(source) = source {
-            source.marks.mark(self.key());
+            source.dirty.mark(self.key());
         }
     }
 

@@ -13,24 +13,24 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::{Partition, PartitionError, State};
 use crate::replica::error_code::{of_log, of_partition, of_read};
-use crate::replica::replication::Marks;
-use crate::replica::replication::wire::{Begin, Held};
+use crate::replica::replication::DirtySet;
+use crate::replica::replication::wire::{Begin, FollowerOffsets};
 
 /// A node's connection over which this partition is copied.
-pub(crate) struct Copier {
+pub(crate) struct FollowerHandle {
     pub(crate) node: NodeId,
     pub(crate) broker_epoch: BrokerEpoch,
     /// The partition's number there.
     pub(crate) index: u32,
     /// Where new records are told, and that the partition is led elsewhere.
-    pub(crate) records: Arc<Marks<u32>>,
+    pub(crate) records: Arc<DirtySet<u32>>,
     /// Where it is told that more is committed, or deleted.
-    pub(crate) news: Arc<Marks<u32>>,
+    pub(crate) offset_updates: Arc<DirtySet<u32>>,
 }
 
 /// Why a follower gets no records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CopyRefused {
+pub(crate) enum ReplicaFetchError {
     Code(ErrorCode),
     /// Its log is another one from here on.
     Diverges(Diverging),
@@ -40,13 +40,13 @@ pub(crate) enum CopyRefused {
     },
 }
 
-impl From<PartitionError> for CopyRefused {
+impl From<PartitionError> for ReplicaFetchError {
     fn from(error: PartitionError) -> Self {
         Self::Code(of_partition(&error))
     }
 }
 
-impl CopyRefused {
+impl ReplicaFetchError {
     pub(crate) fn read(error: &ReadError, log_start: Offset) -> Self {
         match of_read(error) {
             ErrorCode::OffsetOutOfRange => Self::OutOfRange { log_start },
@@ -71,7 +71,7 @@ impl CopyRefused {
     }
 }
 
-impl From<FetchRefused> for CopyRefused {
+impl From<FetchRefused> for ReplicaFetchError {
     fn from(refused: FetchRefused) -> Self {
         Self::Code(match refused {
             FetchRefused::NotReplica => ErrorCode::UnknownLeaderEpoch,
@@ -82,21 +82,25 @@ impl From<FetchRefused> for CopyRefused {
 }
 
 impl Partition {
-    /// A follower wants records from its log's end on. They are told to `copier` from now on.
-    pub(crate) fn begin_copy(&self, copier: Copier, begin: &Begin) -> Result<(), CopyRefused> {
+    /// A follower wants records from its log's end on. They are told to `handle` from now on.
+    pub(crate) fn add_follower(
+        &self,
+        handle: FollowerHandle,
+        begin: &Begin,
+    ) -> Result<(), ReplicaFetchError> {
         self.check_online()?;
         let (held, log_start) = (&begin.held, self.log.offsets().log_start);
-        let first = (held.log_end <= log_start).then(|| self.copied_from(log_start));
+        let first = (held.log_end <= log_start).then(|| self.replication_start(log_start));
         let mut state = self.lock();
-        self.check_copy(&mut state, begin.leader_epoch)?;
+        self.check_follower_epoch(&mut state, begin.leader_epoch)?;
         if let Some(first) = first.filter(|first| *first != held.log_end) {
             return Err(match begin.last_fetched_epoch {
                 // Records that end inside a batch of this log are not of it.
-                Some(epoch) if first < held.log_end => CopyRefused::Diverges(Diverging {
+                Some(epoch) if first < held.log_end => ReplicaFetchError::Diverges(Diverging {
                     epoch,
                     end_offset: first,
                 }),
-                _ => CopyRefused::OutOfRange { log_start: first },
+                _ => ReplicaFetchError::OutOfRange { log_start: first },
             });
         }
         if let Some(last) = begin.last_fetched_epoch {
@@ -104,31 +108,31 @@ impl Partition {
             let (epoch, end_offset) = self
                 .log
                 .epoch_end(last)
-                .ok_or(CopyRefused::OutOfRange { log_start })?;
+                .ok_or(ReplicaFetchError::OutOfRange { log_start })?;
             if epoch < last || end_offset < held.log_end {
-                return Err(CopyRefused::Diverges(Diverging { epoch, end_offset }));
+                return Err(ReplicaFetchError::Diverges(Diverging { epoch, end_offset }));
             }
         }
-        let (node, broker_epoch) = (copier.node, copier.broker_epoch);
+        let (node, broker_epoch) = (handle.node, handle.broker_epoch);
         // An empty log has no epoch to compare. What it has deleted may have been other records than
         // those that were acknowledged here at the same offsets, which it would never get (I1).
         let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
         if has_deleted_more && state.has_other_histories && !state.leader()?.counts_on(node) {
-            return Err(CopyRefused::OutOfRange { log_start });
+            return Err(ReplicaFetchError::OutOfRange { log_start });
         }
         let fetched = self.on_fetch(&mut state, node, broker_epoch, held, log_start);
         fetched.map_err(|refused| match refused {
-            FetchRefused::BeyondEnd => CopyRefused::OutOfRange { log_start },
+            FetchRefused::BeyondEnd => ReplicaFetchError::OutOfRange { log_start },
             other => other.into(),
         })?;
-        state.copiers.retain(|other| other.node != copier.node);
-        state.copiers.push(copier);
+        state.followers.retain(|other| other.node != handle.node);
+        state.followers.push(handle);
         Ok(())
     }
 
     /// Where a follower without records begins: the log may start inside a batch, and batches are
     /// copied whole.
-    pub(crate) fn copied_from(&self, log_start: Offset) -> Offset {
+    pub(crate) fn replication_start(&self, log_start: Offset) -> Offset {
         let end = self.log.offsets().log_end;
         // Most logs begin at zero, and no batch does before: those need no look at the disk.
         let may_be_inside = Offset::ZERO < log_start && log_start < end;
@@ -142,24 +146,28 @@ impl Partition {
     }
 
     /// A follower tells what it holds.
-    pub(crate) fn on_copied(
+    pub(crate) fn on_follower_offsets(
         &self,
         node: NodeId,
         broker_epoch: BrokerEpoch,
         epoch: LeaderEpoch,
-        held: &Held,
-    ) -> Result<(), CopyRefused> {
+        held: &FollowerOffsets,
+    ) -> Result<(), ReplicaFetchError> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
-        self.check_copy(&mut state, epoch)?;
+        self.check_follower_epoch(&mut state, epoch)?;
         self.on_fetch(&mut state, node, broker_epoch, held, log_start)?;
         Ok(())
     }
 
-    fn check_copy(&self, state: &mut State, epoch: LeaderEpoch) -> Result<(), CopyRefused> {
+    fn check_follower_epoch(
+        &self,
+        state: &mut State,
+        epoch: LeaderEpoch,
+    ) -> Result<(), ReplicaFetchError> {
         let checked = state.leader()?.check_epoch(Some(epoch));
         checked.map_err(|refused| {
-            CopyRefused::Code(match refused {
+            ReplicaFetchError::Code(match refused {
                 EpochRefused::Fenced => ErrorCode::FencedLeaderEpoch,
                 EpochRefused::Unknown => ErrorCode::UnknownLeaderEpoch,
             })
@@ -171,7 +179,7 @@ impl Partition {
         state: &mut State,
         node: NodeId,
         broker_epoch: BrokerEpoch,
-        held: &Held,
+        held: &FollowerOffsets,
         log_start: Offset,
     ) -> Result<(), FetchRefused> {
         let fetch = FollowerFetch {
@@ -227,15 +235,15 @@ impl Partition {
     }
 
     /// It is not copied over that connection any more.
-    pub(crate) fn end_copy(&self, records: &Arc<Marks<u32>>) {
+    pub(crate) fn remove_follower(&self, records: &Arc<DirtySet<u32>>) {
         let mut state = self.lock();
         state
-            .copiers
-            .retain(|copier| !Arc::ptr_eq(&copier.records, records));
+            .followers
+            .retain(|handle| !Arc::ptr_eq(&handle.records, records));
     }
 
     /// Time has passed, or brokers were registered, fenced or unfenced.
-    pub(crate) fn look_at_followers(&self) {
+    pub(crate) fn check_followers(&self) {
         let live = self.replication.live_brokers(&self.topic);
         self.with_leader(|leader| {
             leader.check(self.replication.clock.now(), &|n| live.get(&n).copied())

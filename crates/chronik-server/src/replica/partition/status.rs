@@ -6,7 +6,7 @@ use super::{Partition, Role};
 
 /// A replica's part in its partition at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct ReplicaStatus {
     /// Whether this node leads.
     pub leads: bool,
     /// The leader epoch in which it leads or follows.
@@ -19,16 +19,16 @@ pub struct Standing {
 
 impl Partition {
     /// `None` between two roles.
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn status(&self) -> Option<ReplicaStatus> {
         let state = self.lock();
         match &state.role {
-            Role::Leader(leader) => Some(Standing {
+            Role::Leader(leader) => Some(ReplicaStatus {
                 leads: true,
                 leader_epoch: leader.epoch(),
                 partition_epoch: Some(leader.partition_epoch()),
                 high_watermark: leader.high_watermark(),
             }),
-            Role::Follower { follower, .. } => Some(Standing {
+            Role::Follower { follower, .. } => Some(ReplicaStatus {
                 leads: false,
                 leader_epoch: follower.leader_epoch(),
                 partition_epoch: None,

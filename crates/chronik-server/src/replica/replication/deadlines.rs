@@ -7,22 +7,22 @@ use chronik_io::Clock;
 use chronik_types::Instant;
 use tokio::sync::Notify;
 
-use super::Key;
+use super::TopicIdPartition;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
-    queue: Mutex<BTreeSet<(Instant, Key)>>,
+    queue: Mutex<BTreeSet<(Instant, TopicIdPartition)>>,
     sooner: Notify,
 }
 
 impl Deadlines {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<(Instant, Key)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<(Instant, TopicIdPartition)>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// `before` is the deadline that the partition had, which this one replaces.
-    pub(crate) fn set(&self, before: Option<Instant>, at: Instant, key: Key) {
+    pub(crate) fn set(&self, before: Option<Instant>, at: Instant, key: TopicIdPartition) {
         let mut queue = self.lock();
         if let Some(before) = before {
             queue.remove(&(before, key));
@@ -34,7 +34,7 @@ impl Deadlines {
     }
 
     /// Waits for the next deadlines, and takes all that are due.
-    pub(crate) async fn due(&self, clock: &Clock) -> Vec<Key> {
+    pub(crate) async fn due(&self, clock: &Clock) -> Vec<TopicIdPartition> {
         loop {
             let first = self.lock().first().map(|(at, _)| *at);
             match first {

@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(crate) struct Marks<K> {
+pub(crate) struct DirtySet<K> {
     set: Mutex<BTreeSet<K>>,
     wake: Notify,
 }
 
-impl<K> Default for Marks<K> {
+impl<K> Default for DirtySet<K> {
     fn default() -> Self {
         Self {
             set: Mutex::new(BTreeSet::new()),
@@ -23,7 +23,7 @@ impl<K> Default for Marks<K> {
     }
 }
 
-impl<K: Ord> Marks<K> {
+impl<K: Ord> DirtySet<K> {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<K>> {
         self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -50,13 +50,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_mark_wakes_once_and_is_taken_once() {
-        let marks = Marks::default();
-        marks.mark(7);
-        marks.mark(7);
-        marks.marked().await;
-        assert_eq!(marks.take(), BTreeSet::from([7]));
-        assert!(marks.take().is_empty());
-        let again = tokio::time::timeout(std::time::Duration::ZERO, marks.marked());
+        let dirty = DirtySet::default();
+        dirty.mark(7);
+        dirty.mark(7);
+        dirty.marked().await;
+        assert_eq!(dirty.take(), BTreeSet::from([7]));
+        assert!(dirty.take().is_empty());
+        let again = tokio::time::timeout(std::time::Duration::ZERO, dirty.marked());
         assert!(again.await.is_err());
     }
 }

@@ -18,10 +18,10 @@ use chronik_raft::TransportFuture;
 use chronik_types::{BrokerEpoch, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
-use super::wire::{Begin, CopyRequest, Held, decode_parts};
-use super::{Key, Marks};
-use crate::peer::{Class, Key as MessageKey, Peers};
-use crate::replica::partition::{AfterPart, NextFetch, Partition};
+use super::wire::{Begin, FollowerOffsets, ReplicaFetchRequest, decode_parts};
+use super::{DirtySet, TopicIdPartition};
+use crate::peer::{Channel, PeerApiKey, Peers};
+use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 
 /// Requests without an answer. One waits for records over there; the others tell what is held.
 const IN_FLIGHT: usize = 4;
@@ -32,13 +32,13 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Source {
     /// Weak, as they point here.
-    partitions: Mutex<BTreeMap<Key, Weak<Partition>>>,
+    partitions: Mutex<BTreeMap<TopicIdPartition, Weak<Partition>>>,
     /// Partitions to look at: other metadata, or more is durable.
-    pub(crate) marks: Marks<Key>,
+    pub(crate) dirty: DirtySet<TopicIdPartition>,
 }
 
 impl Source {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<Partition>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Weak<Partition>>> {
         self.partitions
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -48,12 +48,12 @@ impl Source {
     pub(crate) fn add(&self, partition: &Arc<Partition>) {
         let key = partition.key();
         self.lock().insert(key, Arc::downgrade(partition));
-        self.marks.mark(key);
+        self.dirty.mark(key);
     }
 
-    pub(crate) fn remove(&self, key: Key) {
+    pub(crate) fn remove(&self, key: TopicIdPartition) {
         if self.lock().remove(&key).is_some() {
-            self.marks.mark(key);
+            self.dirty.mark(key);
         }
     }
 }
@@ -131,12 +131,12 @@ struct Stream {
 /// What one connection knows.
 #[derive(Default)]
 struct Conversation {
-    streams: BTreeMap<Key, Stream>,
-    by_index: BTreeMap<u32, Key>,
+    streams: BTreeMap<TopicIdPartition, Stream>,
+    by_index: BTreeMap<u32, TopicIdPartition>,
     next_index: u32,
     /// Partitions to look at.
-    changed: BTreeSet<Key>,
-    pauses: BTreeSet<(Instant, Key)>,
+    changed: BTreeSet<TopicIdPartition>,
+    pauses: BTreeSet<(Instant, TopicIdPartition)>,
     /// Requests without an answer; answers come in their order.
     in_flight: VecDeque<TransportFuture>,
     /// Whether the leader's node has answered at all.
@@ -175,7 +175,7 @@ impl Fetcher {
         loop {
             let has_room = conversation.in_flight.len() < IN_FLIGHT;
             if has_room {
-                conversation.changed.extend(self.source.marks.take());
+                conversation.changed.extend(self.source.dirty.take());
                 conversation.end_pauses(clock.now());
                 let request = conversation.request(self);
                 let waits = conversation.in_flight.is_empty() && !conversation.streams.is_empty();
@@ -196,7 +196,7 @@ impl Fetcher {
             };
             let answer = tokio::select! {
                 answer = answer => answer,
-                () = self.source.marks.marked(), if has_room => continue,
+                () = self.source.dirty.marked(), if has_room => continue,
                 () = clock.sleep_until(pause.unwrap_or_default()), if has_room && pause.is_some() => continue,
             };
             conversation.in_flight.pop_front();
@@ -211,13 +211,13 @@ impl Fetcher {
         }
     }
 
-    fn send(&self, request: &CopyRequest) -> Result<TransportFuture, String> {
+    fn send(&self, request: &ReplicaFetchRequest) -> Result<TransportFuture, String> {
         let address = self.peers.address(self.leader);
         let address = address.ok_or_else(|| "its address is not known".to_owned())?;
-        let (class, key) = (Class::Copies, MessageKey::Copy);
+        let (channel, key) = (Channel::Replication, PeerApiKey::ReplicaFetch);
         Ok(self
             .peers
-            .call(self.leader, &address, class, key, request.encode()))
+            .call(self.leader, &address, channel, key, request.encode()))
     }
 }
 
@@ -230,8 +230,8 @@ impl Conversation {
     }
 
     /// What there is to say of the partitions that changed.
-    fn request(&mut self, fetcher: &Fetcher) -> CopyRequest {
-        let mut request = CopyRequest::new(fetcher.broker_epoch);
+    fn request(&mut self, fetcher: &Fetcher) -> ReplicaFetchRequest {
+        let mut request = ReplicaFetchRequest::new(fetcher.broker_epoch);
         for key in std::mem::take(&mut self.changed) {
             let partition = fetcher.source.lock().get(&key).and_then(Weak::upgrade);
             let next = partition
@@ -239,7 +239,7 @@ impl Conversation {
                 .map_or(NextFetch::Elsewhere, |p| p.next_fetch(fetcher.leader));
             match (partition, next) {
                 (Some(partition), NextFetch::From(position)) => {
-                    let held = Held::from(&position);
+                    let held = FollowerOffsets::from(&position);
                     let stream = self.stream(key, partition);
                     if stream.is_open && stream.epoch == position.leader_epoch {
                         request.held.push((stream.index, held));
@@ -271,7 +271,7 @@ impl Conversation {
         request
     }
 
-    fn stream(&mut self, key: Key, partition: Arc<Partition>) -> &mut Stream {
+    fn stream(&mut self, key: TopicIdPartition, partition: Arc<Partition>) -> &mut Stream {
         let (next_index, by_index) = (&mut self.next_index, &mut self.by_index);
         let stream = self.streams.entry(key).or_insert_with(|| {
             *next_index += 1;
@@ -299,13 +299,16 @@ impl Conversation {
             let stream = self.streams.get_mut(&key);
             let stream = stream.filter(|s| s.is_open && s.number == part.number);
             let Some(stream) = stream else { continue };
-            match stream.partition.on_part(leader, stream.epoch, &part) {
-                AfterPart::Appended => {
+            match stream
+                .partition
+                .on_fetch_response(leader, stream.epoch, &part)
+            {
+                AfterFetch::Appended => {
                     self.changed.insert(key);
                 }
-                AfterPart::Nothing => {}
-                AfterPart::Changing => stream.is_open = false,
-                AfterPart::Pause(until) => {
+                AfterFetch::Nothing => {}
+                AfterFetch::Changing => stream.is_open = false,
+                AfterFetch::Pause(until) => {
                     stream.is_open = false;
                     self.pauses.insert((until, key));
                 }

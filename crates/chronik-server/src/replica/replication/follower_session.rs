@@ -19,10 +19,12 @@ use chronik_replication::FetchAnswer;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
 
-use super::Marks;
-use super::wire::{Begin, CopyRequest, Held, Part, encode_parts};
+use super::DirtySet;
+use super::wire::{
+    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, encode_parts,
+};
 use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::{Copier, CopyRefused, Partition};
+use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
 /// Bytes of records in one answer, but for the first batch.
 const ANSWER_BYTES: usize = 4 << 20;
@@ -39,7 +41,7 @@ pub(crate) type Numbered = (u32, Bytes);
 pub(crate) type Answered = (u32, Vec<Bytes>);
 
 /// One partition that is copied over this connection.
-struct Copy {
+struct Stream {
     partition: Arc<Partition>,
     number: u32,
     epoch: LeaderEpoch,
@@ -52,13 +54,13 @@ struct Copy {
 struct Session {
     replicas: Arc<ReplicaManager>,
     follower: NodeId,
-    copies: BTreeMap<u32, Copy>,
+    streams: BTreeMap<u32, Stream>,
     /// Copies with new records, or which are no more.
-    records: Arc<Marks<u32>>,
+    records: Arc<DirtySet<u32>>,
     /// Copies of which more is committed.
-    news: Arc<Marks<u32>>,
+    offset_updates: Arc<DirtySet<u32>>,
     /// What could not begin or go on.
-    refused: Vec<Part>,
+    refused: Vec<ReplicaFetchPartition>,
     /// The copy that had its turn last.
     last: u32,
 }
@@ -74,9 +76,9 @@ pub(crate) async fn serve(
     let mut session = Session {
         replicas,
         follower,
-        copies: BTreeMap::new(),
+        streams: BTreeMap::new(),
         records: Arc::default(),
-        news: Arc::default(),
+        offset_updates: Arc::default(),
         refused: Vec::new(),
         last: 0,
     };
@@ -101,11 +103,11 @@ pub(crate) async fn serve(
             request = requests.recv() => {
                 let Some((correlation, body)) = request else { return Ok(()) };
                 let before = parked.replace((correlation, clock.now() + PARKED_MAX));
-                session.obey(CopyRequest::decode(&body)?);
+                session.obey(ReplicaFetchRequest::decode(&body)?);
                 before
             }
             () = session.records.marked(), if parked.is_some() => None,
-            () = session.news.marked(), if parked.is_some() => {
+            () = session.offset_updates.marked(), if parked.is_some() => {
                 let soon = clock.now() + NEWS_MAX;
                 parked = parked.map(|(correlation, until)| (correlation, until.min(soon)));
                 None
@@ -113,9 +115,9 @@ pub(crate) async fn serve(
             () = clock.sleep_until(until), if parked.is_some() => parked.take(),
         };
         if let Some((correlation, _)) = over {
-            let news = session.take_news();
+            let offset_updates = session.take_offset_updates();
             if answers
-                .send((correlation, encode_parts(news)))
+                .send((correlation, encode_parts(offset_updates)))
                 .await
                 .is_err()
             {
@@ -126,7 +128,7 @@ pub(crate) async fn serve(
 }
 
 impl Session {
-    fn obey(&mut self, request: CopyRequest) {
+    fn obey(&mut self, request: ReplicaFetchRequest) {
         for index in request.end {
             self.forget(index);
         }
@@ -140,52 +142,54 @@ impl Session {
         }
     }
 
-    fn begin(&mut self, broker_epoch: BrokerEpoch, begin: &Begin) -> Result<(), CopyRefused> {
+    fn begin(&mut self, broker_epoch: BrokerEpoch, begin: &Begin) -> Result<(), ReplicaFetchError> {
         self.forget(begin.index);
         let partition = self.replicas.get(begin.topic, begin.partition)?;
-        let copier = Copier {
+        let handle = FollowerHandle {
             node: self.follower,
             broker_epoch,
             index: begin.index,
             records: Arc::clone(&self.records),
-            news: Arc::clone(&self.news),
+            offset_updates: Arc::clone(&self.offset_updates),
         };
-        partition.begin_copy(copier, begin)?;
-        let copy = Copy {
+        partition.add_follower(handle, begin)?;
+        let stream = Stream {
             partition,
             number: begin.number,
             epoch: begin.leader_epoch,
             next: begin.held.log_end,
             told: (begin.held.high_watermark, begin.held.log_start),
         };
-        self.copies.insert(begin.index, copy);
+        self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
         // Perhaps there is nothing to send, but something to tell.
-        self.news.mark(begin.index);
+        self.offset_updates.mark(begin.index);
         Ok(())
     }
 
-    fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, held: &Held) {
+    fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, held: &FollowerOffsets) {
         // One that ended has been told so, or will be.
-        let Some(copy) = self.copies.get_mut(&index) else {
+        let Some(stream) = self.streams.get_mut(&index) else {
             return;
         };
-        copy.told.0 = copy.told.0.max(held.high_watermark);
-        if held.log_start < copy.told.1 {
+        stream.told.0 = stream.told.0.max(held.high_watermark);
+        if held.log_start < stream.told.1 {
             // Its log may have been busy when it heard of the deletion.
-            copy.told.1 = held.log_start;
-            self.news.mark(index);
+            stream.told.1 = held.log_start;
+            self.offset_updates.mark(index);
         }
-        let (partition, epoch) = (Arc::clone(&copy.partition), copy.epoch);
-        if let Err(refused) = partition.on_copied(self.follower, broker_epoch, epoch, held) {
-            let number = copy.number;
+        let (partition, epoch) = (Arc::clone(&stream.partition), stream.epoch);
+        if let Err(refused) =
+            partition.on_follower_offsets(self.follower, broker_epoch, epoch, held)
+        {
+            let number = stream.number;
             self.forget(index);
             self.refuse(index, number, &refused);
         }
     }
 
-    fn refuse(&mut self, index: u32, number: u32, refused: &CopyRefused) {
-        self.refused.push(Part {
+    fn refuse(&mut self, index: u32, number: u32, refused: &ReplicaFetchError) {
+        self.refused.push(ReplicaFetchPartition {
             index,
             number,
             answer: refused.answer(),
@@ -195,13 +199,13 @@ impl Session {
     }
 
     fn forget(&mut self, index: u32) {
-        if let Some(copy) = self.copies.remove(&index) {
-            copy.partition.end_copy(&self.records);
+        if let Some(stream) = self.streams.remove(&index) {
+            stream.partition.remove_follower(&self.records);
         }
     }
 
     /// What is to be told at once, with everything else that there is to tell.
-    async fn collect(&mut self) -> Vec<Part> {
+    async fn collect(&mut self) -> Vec<ReplicaFetchPartition> {
         let mut parts = std::mem::take(&mut self.refused);
         let marked = self.records.take();
         let (first, then): (Vec<_>, Vec<_>) = marked.into_iter().partition(|at| *at > self.last);
@@ -211,10 +215,10 @@ impl Session {
                 self.records.mark(index);
                 continue;
             }
-            let Some(copy) = self.copies.get_mut(&index) else {
+            let Some(stream) = self.streams.get_mut(&index) else {
                 continue;
             };
-            match copy.read(left).await {
+            match stream.read(left).await {
                 Ok(None) => {}
                 Ok(Some((part, has_more))) => {
                     left = left.saturating_sub(part.records.len());
@@ -222,12 +226,12 @@ impl Session {
                     if has_more {
                         self.records.mark(index);
                     }
-                    parts.push(Part { index, ..part });
+                    parts.push(ReplicaFetchPartition { index, ..part });
                 }
                 Err(refused) => {
-                    let number = copy.number;
+                    let number = stream.number;
                     self.forget(index);
-                    parts.push(Part {
+                    parts.push(ReplicaFetchPartition {
                         index,
                         number,
                         answer: refused.answer(),
@@ -237,45 +241,50 @@ impl Session {
             }
         }
         if !parts.is_empty() {
-            parts.extend(self.take_news());
+            parts.extend(self.take_offset_updates());
         }
         parts
     }
 
-    fn take_news(&mut self) -> Vec<Part> {
-        let mut news = Vec::new();
-        for index in self.news.take() {
-            if let Some(copy) = self.copies.get_mut(&index)
-                && let Ok(positions) = copy.partition.positions(Some(copy.epoch))
-                && (positions.high_watermark > copy.told.0 || positions.log_start > copy.told.1)
+    fn take_offset_updates(&mut self) -> Vec<ReplicaFetchPartition> {
+        let mut offset_updates = Vec::new();
+        for index in self.offset_updates.take() {
+            if let Some(stream) = self.streams.get_mut(&index)
+                && let Ok(positions) = stream.partition.positions(Some(stream.epoch))
+                && (positions.high_watermark > stream.told.0 || positions.log_start > stream.told.1)
             {
-                copy.told = (positions.high_watermark, positions.log_start);
-                news.push(Part {
+                stream.told = (positions.high_watermark, positions.log_start);
+                offset_updates.push(ReplicaFetchPartition {
                     index,
-                    number: copy.number,
+                    number: stream.number,
                     answer: answer(positions.high_watermark, positions.log_start),
                     records: Bytes::new(),
                 });
             }
         }
-        news
+        offset_updates
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        for copy in self.copies.values() {
-            copy.partition.end_copy(&self.records);
+        for stream in self.streams.values() {
+            stream.partition.remove_follower(&self.records);
         }
     }
 }
 
-impl Copy {
+impl Stream {
     /// The next records, and whether there are more; `None` if there are none.
-    async fn read(&mut self, left: usize) -> Result<Option<(Part, bool)>, CopyRefused> {
+    async fn read(
+        &mut self,
+        left: usize,
+    ) -> Result<Option<(ReplicaFetchPartition, bool)>, ReplicaFetchError> {
         let positions = self.partition.positions(Some(self.epoch))?;
         let (mut from, log) = (self.next, Arc::clone(&self.partition.log));
-        if from < positions.log_start && from == self.partition.copied_from(positions.log_start) {
+        if from < positions.log_start
+            && from == self.partition.replication_start(positions.log_start)
+        {
             from = positions.log_start;
         }
         let upto = log.offsets().log_end;
@@ -284,13 +293,13 @@ impl Copy {
             true => log.read(from, bytes, upto, true),
             false => task::blocking(move || log.read(from, bytes, upto, true)).await,
         };
-        let read = read.map_err(|error| CopyRefused::read(&error, positions.log_start))?;
+        let read = read.map_err(|error| ReplicaFetchError::read(&error, positions.log_start))?;
         if read.batches.is_empty() {
             return Ok(None);
         }
         self.next = read.next_offset;
         self.told = (positions.high_watermark, positions.log_start);
-        let part = Part {
+        let part = ReplicaFetchPartition {
             index: 0,
             number: self.number,
             answer: FetchAnswer {

@@ -8,9 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use chronik_replication::IsrProposal;
 use tokio::sync::Notify;
 
-use super::Key;
+use super::TopicIdPartition;
 
-pub(crate) type Waiting = BTreeMap<Key, IsrProposal>;
+pub(crate) type Waiting = BTreeMap<TopicIdPartition, IsrProposal>;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl Proposals {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, key: Key, proposal: IsrProposal) {
+    pub(crate) fn add(&self, key: TopicIdPartition, proposal: IsrProposal) {
         self.lock().insert(key, proposal);
         self.wake.notify_one();
     }

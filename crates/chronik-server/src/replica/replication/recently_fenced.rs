@@ -15,9 +15,9 @@ const STILL_TOLD: Duration = Duration::from_millis(1200);
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub(super) struct JustLeft(BTreeMap<NodeId, Instant>);
+pub(super) struct RecentlyFenced(BTreeMap<NodeId, Instant>);
 
-impl JustLeft {
+impl RecentlyFenced {
     /// Those that serve were `before` and are `live` now.
     pub(super) fn note(
         &mut self,
@@ -50,9 +50,10 @@ mod tests {
                 .map(|id| (NodeId::new(*id), BrokerEpoch::new(1)));
             nodes.collect::<BTreeMap<_, _>>()
         };
-        let mut left = JustLeft::default();
+        let mut left = RecentlyFenced::default();
         left.note(&live(&[1, 2, 3]), &live(&[1]), at(0));
-        let told = |left: &JustLeft, now| [1, 2, 3].map(|id| left.has(NodeId::new(id), at(now)));
+        let told =
+            |left: &RecentlyFenced, now| [1, 2, 3].map(|id| left.has(NodeId::new(id), at(now)));
         assert_eq!(told(&left, 1199), [false, true, true]);
         assert_eq!(told(&left, 1200), [false; 3]);
         left.note(&live(&[1]), &live(&[1, 3]), at(100));

@@ -22,12 +22,12 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, To
 
 /// What a follower wants and has.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct CopyRequest {
+pub(crate) struct ReplicaFetchRequest {
     /// The follower's life.
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) begin: Vec<Begin>,
     /// Of streams that go on: what the follower has now.
-    pub(crate) held: Vec<(u32, Held)>,
+    pub(crate) held: Vec<(u32, FollowerOffsets)>,
     /// Partitions that are not copied any more.
     pub(crate) end: Vec<u32>,
 }
@@ -41,12 +41,12 @@ pub(crate) struct Begin {
     pub(crate) partition: PartitionId,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
-    pub(crate) held: Held,
+    pub(crate) held: FollowerOffsets,
 }
 
 /// A follower's positions. All ends are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Held {
+pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
     /// What is really synced, where that is known.
@@ -54,7 +54,7 @@ pub(crate) struct Held {
     pub(crate) high_watermark: Offset,
 }
 
-impl From<&FetchPosition> for Held {
+impl From<&FetchPosition> for FollowerOffsets {
     fn from(position: &FetchPosition) -> Self {
         Self {
             log_start: position.log_start,
@@ -67,14 +67,14 @@ impl From<&FetchPosition> for Held {
 
 /// What a leader says of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Part {
+pub(crate) struct ReplicaFetchPartition {
     pub(crate) index: u32,
     pub(crate) number: u32,
     pub(crate) answer: FetchAnswer,
     pub(crate) records: Bytes,
 }
 
-impl CopyRequest {
+impl ReplicaFetchRequest {
     pub(crate) fn new(broker_epoch: BrokerEpoch) -> Self {
         Self {
             broker_epoch,
@@ -131,15 +131,15 @@ impl CopyRequest {
     }
 }
 
-fn write_held(w: &mut Writer, held: &Held) {
+fn write_held(w: &mut Writer, held: &FollowerOffsets) {
     w.i64(held.log_start.get());
     w.i64(held.log_end.get());
     w.option(held.durable_end, |w, end| w.i64(end.get()));
     w.i64(held.high_watermark.get());
 }
 
-fn read_held(r: &mut Reader<'_>) -> Result<Held, DecodeError> {
-    Ok(Held {
+fn read_held(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
+    Ok(FollowerOffsets {
         log_start: Offset::new(r.i64()?),
         log_end: Offset::new(r.i64()?),
         durable_end: r.option(offset)?,
@@ -152,7 +152,7 @@ fn offset(r: &mut Reader<'_>) -> Result<Offset, DecodeError> {
 }
 
 /// The bytes of an answer, with the records as they are.
-pub(crate) fn encode_parts(parts: Vec<Part>) -> Vec<Bytes> {
+pub(crate) fn encode_parts(parts: Vec<ReplicaFetchPartition>) -> Vec<Bytes> {
     let mut w = Writer::default();
     w.list(parts.iter(), |w, part| {
         w.u32(part.index);
@@ -173,7 +173,7 @@ pub(crate) fn encode_parts(parts: Vec<Part>) -> Vec<Bytes> {
 }
 
 /// Reads an answer; the records share its bytes.
-pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<Part>, DecodeError> {
+pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut parts = r.list(|r| {
         let (index, number) = (r.u32()?, r.u32()?);
@@ -195,7 +195,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<Part>, DecodeError> {
             log_start,
             has_records: len > 0,
         };
-        let part = Part {
+        let part = ReplicaFetchPartition {
             index,
             number,
             answer,
@@ -221,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    const HELD: Held = Held {
+    const HELD: FollowerOffsets = FollowerOffsets {
         log_start: Offset::new(1),
         log_end: Offset::new(9),
         durable_end: Some(Offset::new(7)),
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn requests_come_back_as_they_were() {
-        let mut request = CopyRequest::new(BrokerEpoch::new(4));
+        let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(4));
         assert!(request.is_empty());
         request.begin.push(Begin {
             index: 3,
@@ -244,13 +244,13 @@ mod tests {
         request.held.push((4, HELD));
         request.end.push(5);
         let bytes = request.encode();
-        assert_eq!(CopyRequest::decode(&bytes).unwrap(), request);
-        assert!(CopyRequest::decode(&bytes[1..]).is_err());
+        assert_eq!(ReplicaFetchRequest::decode(&bytes).unwrap(), request);
+        assert!(ReplicaFetchRequest::decode(&bytes[1..]).is_err());
     }
 
     #[test]
     fn answers_come_back_as_they_were_and_lengths_that_lie_are_refused() {
-        let part = |index, records: &'static [u8]| Part {
+        let part = |index, records: &'static [u8]| ReplicaFetchPartition {
             index,
             number: 1,
             answer: FetchAnswer {

@@ -13,12 +13,12 @@ pub(super) const SMALL_BYTES: usize = 1 << 20;
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(crate) struct OpenRoom {
+pub(crate) struct DecompressionBudget {
     bytes: usize,
     turn: Mutex<()>,
 }
 
-impl OpenRoom {
+impl DecompressionBudget {
     /// Room for one batch of `bytes` when opened.
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
@@ -60,8 +60,8 @@ mod tests {
                 }
             }
         };
-        let room = OpenRoom::new(8 << 20);
-        let opened = |size| room.with(|budget| open(size)(&asked, budget)).is_ok();
+        let budget = DecompressionBudget::new(8 << 20);
+        let opened = |size| budget.with(|budget| open(size)(&asked, budget)).is_ok();
         assert!(opened(1000));
         assert!(opened(5 << 20));
         assert!(!opened(9 << 20));

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use chronik_protocol::{BatchInfo, Record, RecordFacts, RecordIter};
 
 use super::decompression_budget::SMALL_BYTES;
-use super::{Judge, RecordError};
+use super::{BatchValidator, RecordError};
 use crate::replica::partition::PartitionName;
-use crate::settings::topic::ProduceRules;
+use crate::settings::topic::ProduceConfig;
 
 /// The first records that the rules refuse; none if the batch cannot be opened, is large when
 /// opened, or its request has used up its allowance.
@@ -17,7 +17,7 @@ pub(super) fn find(
     batch: &Bytes,
     info: &BatchInfo,
     facts: Option<RecordFacts>,
-    by: &Judge<'_>,
+    by: &BatchValidator<'_>,
 ) -> Vec<RecordError> {
     let max = by.allowance.errors();
     if max == 0 {
@@ -36,7 +36,7 @@ pub(super) fn find(
     let found = (0..)
         .zip(records.map_while(Result::ok))
         .filter_map(|(index, record)| {
-            let why = judge(&record, by.rules, by.partition, by.now)?;
+            let why = validator(&record, by.rules, by.partition, by.now)?;
             Some(RecordError { index, why })
         });
     let found: Vec<RecordError> = found.take(max).collect();
@@ -44,9 +44,9 @@ pub(super) fn find(
     found
 }
 
-fn judge(
+fn validator(
     record: &Record,
-    rules: &ProduceRules,
+    rules: &ProduceConfig,
     partition: PartitionName<'_>,
     now: i64,
 ) -> Option<String> {

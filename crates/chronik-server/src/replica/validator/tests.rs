@@ -18,11 +18,11 @@ fn keyless(records: usize, value: usize) -> Bytes {
 
 /// How a request ends for each of its batches.
 fn check(allowance: &Allowance, batches: &[Bytes]) -> Vec<Rejected> {
-    let room = OpenRoom::new(32 << 20);
+    let budget = DecompressionBudget::new(32 << 20);
     let (rules, topic) = (rules(), TopicName::new("t").expect("is a name"));
-    let judge = Judge {
+    let validator = BatchValidator {
         rules: &rules,
-        room: &room,
+        budget: &budget,
         allowance,
         partition: PartitionName {
             topic: &topic,
@@ -37,7 +37,7 @@ fn check(allowance: &Allowance, batches: &[Bytes]) -> Vec<Rejected> {
         version: 9,
         records: records.clone(),
     };
-    let refused = |records| judge.check(&request(records)).expect_err("has no keys");
+    let refused = |records| validator.check(&request(records)).expect_err("has no keys");
     batches.iter().map(refused).collect()
 }
 
@@ -59,7 +59,7 @@ fn a_request_names_a_thousand_records_however_many_batches_are_refused() {
 fn a_request_opens_64_mib_of_batches_and_its_others_may_be_sent_again() {
     let batches = vec![keyless(1, 22 << 20); 6];
     let refused = check(&Allowance::new(0), &batches);
-    let late = |one: &Rejected| matches!(one, Rejected::OpenedTooMuch);
+    let late = |one: &Rejected| matches!(one, Rejected::DecompressionLimitExceeded);
     let late: Vec<bool> = refused.iter().map(late).collect();
     assert_eq!(late, [false, false, false, true, true, true]);
 }

@@ -77,7 +77,7 @@ async fn a_broker_that_lacks_a_feature_level_says_why_and_sends_no_client_to_its
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |_| {}).await;
     ready(&[&one]).await;
-    let member = one.onlooker().member().unwrap();
+    let member = one.inspector().member().unwrap();
     one.shutdown().await;
     finalise(&cluster.data_dir(1), member, "chronik.version", 99).await;
 

@@ -5,17 +5,19 @@ use chronik_replication::{Diverging, FetchAnswer};
 use chronik_types::ErrorCode;
 
 use super::*;
-use crate::replica::partition::{AfterPart, Copier, CopyRefused, NextFetch};
+use crate::replica::partition::{AfterFetch, FollowerHandle, NextFetch, ReplicaFetchError};
 use crate::replica::replication::follower_session;
-use crate::replica::replication::wire::{Begin, CopyRequest, Held, Part, decode_parts};
+use crate::replica::replication::wire::{
+    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, decode_parts,
+};
 
 /// A leader's answer: only the first record is in its log, too.
-fn cut_to_one() -> Part {
-    let diverges = CopyRefused::Diverges(Diverging {
+fn cut_to_one() -> ReplicaFetchPartition {
+    let diverges = ReplicaFetchError::Diverges(Diverging {
         epoch: LeaderEpoch::new(0),
         end_offset: Offset::new(1),
     });
-    Part {
+    ReplicaFetchPartition {
         index: 0,
         number: 0,
         answer: diverges.answer(),
@@ -40,21 +42,21 @@ async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
     let ((), after) = tokio::join!(
         biased;
         decide(&manager, &mut image, vec![in_memory]),
-        async { copied.on_part(OTHER, LeaderEpoch::new(0), &cut_to_one()) },
+        async { copied.on_fetch_response(OTHER, LeaderEpoch::new(0), &cut_to_one()) },
     );
-    assert_eq!(copied.log.class(), Durability::QuorumMemory);
-    assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
+    assert_eq!(copied.log.durability(), Durability::QuorumMemory);
+    assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
 }
 
 /// The other node asks for what follows its log, which ends at 1.
-fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), CopyRefused> {
+fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchError> {
     let epoch = LeaderEpoch::new(0);
-    let copier = Copier {
+    let handle = FollowerHandle {
         node: OTHER,
         broker_epoch: BrokerEpoch::new(2),
         index: 1,
         records: Arc::default(),
-        news: Arc::default(),
+        offset_updates: Arc::default(),
     };
     let ((topic, partition), one) = (led.key(), Offset::new(1));
     let begin = Begin {
@@ -64,14 +66,14 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), CopyRefused> {
         partition,
         leader_epoch: epoch,
         last_fetched_epoch: (log_start < one).then_some(epoch),
-        held: Held {
+        held: FollowerOffsets {
             log_start,
             log_end: one,
             durable_end: Some(one),
             high_watermark: log_start,
         },
     };
-    led.begin_copy(copier, &begin)
+    led.add_follower(handle, &begin)
 }
 
 #[tokio::test]
@@ -89,7 +91,7 @@ async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
     };
     assert!(led.append(Acks::Leader, |log, _| log.append(three)).is_ok());
     assert_eq!(led.delete_records(Offset::new(2)), Ok(true));
-    let diverges = CopyRefused::Diverges(Diverging {
+    let diverges = ReplicaFetchError::Diverges(Diverging {
         epoch: LeaderEpoch::new(0),
         end_offset: Offset::ZERO,
     });
@@ -99,7 +101,7 @@ async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
 #[tokio::test]
 async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_does() {
     let epoch = LeaderEpoch::new(0);
-    let anew = CopyRefused::OutOfRange {
+    let anew = ReplicaFetchError::OutOfRange {
         log_start: Offset::ZERO,
     };
     for (unclean_epoch, isr, answer) in [
@@ -157,8 +159,8 @@ async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
     held.log.append(batch()).unwrap();
     held.log.append(batch()).unwrap();
     assert_eq!(
-        held.on_part(OTHER, LeaderEpoch::new(1), &cut_to_one()),
-        AfterPart::Changing
+        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &cut_to_one()),
+        AfterFetch::Changing
     );
     let again = MetadataRecord::PartitionChanged {
         topic: id,
@@ -190,14 +192,14 @@ async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
         },
     };
     decide(&manager, &mut image, vec![led_again]).await;
-    let fenced = Part {
+    let fenced = ReplicaFetchPartition {
         index: 0,
         number: 0,
-        answer: CopyRefused::Code(ErrorCode::FencedLeaderEpoch).answer(),
+        answer: ReplicaFetchError::Code(ErrorCode::FencedLeaderEpoch).answer(),
         records: Bytes::new(),
     };
     let is_copied_after = |epoch| {
-        copied.on_part(OTHER, LeaderEpoch::new(epoch), &fenced);
+        copied.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced);
         matches!(copied.next_fetch(OTHER), NextFetch::From(_))
     };
     assert!(is_copied_after(0));
@@ -224,7 +226,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         inbox,
         answers,
     ));
-    let mut request = CopyRequest::new(BrokerEpoch::new(2));
+    let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     request.begin.push(Begin {
         index: 1,
         number: 1,
@@ -232,7 +234,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         partition,
         leader_epoch: LeaderEpoch::new(0),
         last_fetched_epoch: Some(LeaderEpoch::new(0)),
-        held: Held {
+        held: FollowerOffsets {
             log_start: Offset::ZERO,
             log_end: Offset::new(2),
             durable_end: Some(Offset::new(2)),
@@ -240,14 +242,19 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         },
     });
     // Its log was busy when it heard of the deletion.
-    let mut unmoved = CopyRequest::new(BrokerEpoch::new(2));
+    let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     unmoved.held.push((1, request.begin[0].held));
     let mut told = Vec::new();
-    for request in [request, CopyRequest::new(BrokerEpoch::new(2)), unmoved] {
+    for request in [
+        request,
+        ReplicaFetchRequest::new(BrokerEpoch::new(2)),
+        unmoved,
+    ] {
         requests.send((1, request.encode())).await.unwrap();
         let (_, answer) = outbox.recv().await.unwrap();
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
-        let positions = |part: &Part| (part.answer.log_start, part.answer.high_watermark);
+        let positions =
+            |part: &ReplicaFetchPartition| (part.answer.log_start, part.answer.high_watermark);
         told.push(parts.iter().map(positions).collect::<Vec<_>>());
         led.log.set_log_start(Offset::new(1)).await.unwrap();
         led.on_deleted();
@@ -269,7 +276,7 @@ async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
     }
     let mut third = batch().batch.to_vec();
     third[..8].copy_from_slice(&2_i64.to_be_bytes());
-    let part = Part {
+    let part = ReplicaFetchPartition {
         index: 0,
         number: 0,
         answer: FetchAnswer {
@@ -281,8 +288,8 @@ async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
         },
         records: third.into(),
     };
-    let after = copied.on_part(OTHER, LeaderEpoch::new(0), &part);
-    assert!(matches!(after, AfterPart::Pause(_)), "{after:?}");
+    let after = copied.on_fetch_response(OTHER, LeaderEpoch::new(0), &part);
+    assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
     assert_eq!(copied.log.offsets().log_start, Offset::new(1), "at once");
     assert_eq!(copied.log.offsets().log_end, Offset::new(2));
 }

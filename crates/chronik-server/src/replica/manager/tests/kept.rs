@@ -4,8 +4,8 @@ use bytes::Bytes;
 use chronik_replication::Diverging;
 
 use super::*;
-use crate::replica::partition::CopyRefused;
-use crate::replica::replication::wire::Part;
+use crate::replica::partition::ReplicaFetchError;
+use crate::replica::replication::wire::ReplicaFetchPartition;
 
 /// The other node leads in an epoch, and these have the partition.
 fn led_by_other_in(epoch: i32, replicas: &[NodeId]) -> PartitionRegistration {
@@ -23,7 +23,7 @@ fn led_by_other_in(epoch: i32, replicas: &[NodeId]) -> PartitionRegistration {
 async fn moved_away(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
-    (topic, partition): Key,
+    (topic, partition): TopicIdPartition,
     dir: &std::path::Path,
 ) -> (bool, usize) {
     let moved = MetadataRecord::PartitionChanged {
@@ -80,17 +80,17 @@ async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_mo
             committed.await.unwrap().unwrap();
         }
         decide(&manager, &mut image, vec![led_by_other(held.key(), None)]).await;
-        let diverges = CopyRefused::Diverges(Diverging {
+        let diverges = ReplicaFetchError::Diverges(Diverging {
             epoch: LeaderEpoch::new(0),
             end_offset: Offset::new(end),
         });
-        let part = Part {
+        let part = ReplicaFetchPartition {
             index: 0,
             number: 0,
             answer: diverges.answer(),
             records: Bytes::new(),
         };
-        held.on_part(OTHER, LeaderEpoch::new(1), &part);
+        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &part);
         let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
         assert_eq!(left, (false, kept));
     }

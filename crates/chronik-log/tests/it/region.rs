@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::fs::{Disk, OpenMode};
-use chronik_log::{Loan, LogConfig, LogManager, LogManagerOptions, PartitionLog};
+use chronik_log::{FileRegion, LogConfig, LogManager, LogManagerOptions, PartitionLog};
 use chronik_types::{Durability, Offset};
 use tokio::time::sleep;
 
@@ -35,8 +35,8 @@ async fn log_of(sizes: &[usize]) -> (SimWorld, LogManager, Arc<PartitionLog>) {
     (world, manager, log)
 }
 
-fn lend_all(log: &PartitionLog) -> Option<Loan> {
-    log.lend(Offset::ZERO, ALL, log.offsets().log_end)
+fn lend_all(log: &PartitionLog) -> Option<FileRegion> {
+    log.read_zero_copy(Offset::ZERO, ALL, log.offsets().log_end)
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,11 +49,14 @@ async fn a_loan_has_what_a_read_returns() {
             let (mut from, upto) = (from, from.plus(records).min(end));
             // The second one begins at the mark of the first.
             for is_first in [true, false] {
-                let loan = log.lend(from, bytes_max, upto);
+                let region = log.read_zero_copy(from, bytes_max, upto);
                 let read = log.read(from, bytes_max, upto, false).unwrap();
-                match loan {
-                    Some(loan) => {
-                        assert!(loan.read(ALL).unwrap() == read.batches, "{from} to {upto}");
+                match region {
+                    Some(region) => {
+                        assert!(
+                            region.read(ALL).unwrap() == read.batches,
+                            "{from} to {upto}"
+                        );
                         lent += 1;
                     }
                     None => assert!(is_first || read.batches.len() < 64 << 10, "{from}"),
@@ -68,11 +71,11 @@ async fn a_loan_has_what_a_read_returns() {
 #[tokio::test(start_paused = true)]
 async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
     let (world, _manager, log) = log_of(&[10_000; 20]).await;
-    let lend = |n: i64| log.lend(Offset::new(n * 10), 110_000, Offset::new(40));
-    let loans = [0, 1, 2, 3].map(|n| lend(n).unwrap());
+    let read_zero_copy = |n: i64| log.read_zero_copy(Offset::new(n * 10), 110_000, Offset::new(40));
+    let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
     // Each but the last has also looked at the batch that did not fit.
     assert_eq!(world.disk.counters("*.log").bytes_read, 23 * 61);
-    assert!(loans.map(|loan| loan.read(ALL).unwrap()).concat() == read_all(&log));
+    assert!(regions.map(|region| region.read(ALL).unwrap()).concat() == read_all(&log));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,13 +83,16 @@ async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
     // In the base offset, the length and the format's number.
     for byte in [2, 8, 16] {
         let (world, manager, log) = log_of(&[10_000; 10]).await;
-        log.set_class(Durability::QuorumFsync).await.unwrap();
+        log.set_durability(Durability::QuorumFsync).await.unwrap();
         manager.checkpoint().await.unwrap();
         let half = log.size_bytes() / 2;
         assert!(world.disk.flip_bit(Path::new(SEGMENT), half + byte, 0));
         read_file(&world.disk, Path::new(SEGMENT));
         assert_eq!(lend_all(&log).unwrap().len() as u64, half);
-        assert!(log.lend(Offset::new(10), ALL, Offset::new(20)).is_none());
+        assert!(
+            log.read_zero_copy(Offset::new(10), ALL, Offset::new(20))
+                .is_none()
+        );
         world.disk.evict("*.log");
         assert!(lend_all(&log).is_none());
     }
@@ -95,12 +101,14 @@ async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
 #[tokio::test(start_paused = true)]
 async fn a_truncation_makes_a_loan_void_if_it_reaches_it() {
     let (_world, _manager, log) = log_of(&[10_000; 10]).await;
-    let loan = log.lend(Offset::ZERO, ALL, Offset::new(18)).unwrap();
+    let region = log
+        .read_zero_copy(Offset::ZERO, ALL, Offset::new(18))
+        .unwrap();
     log.truncate(Offset::new(18)).await.unwrap();
-    assert!(loan.read(ALL).unwrap() == read_all(&log));
+    assert!(region.read(ALL).unwrap() == read_all(&log));
     log.truncate(Offset::new(16)).await.unwrap();
     write(&log, 2, &[99; 10_000]);
-    assert!(!loan.is_good() && loan.read(ALL).is_err());
+    assert!(!region.is_valid() && region.read(ALL).is_err());
     assert!(lend_all(&log).unwrap().read(ALL).unwrap() == read_all(&log));
 }
 
@@ -114,18 +122,18 @@ async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
         });
         let files: Vec<_> = files.collect();
         let is_cut = |n: usize| files[n].len().unwrap() == 16 << 10;
-        let loan = lend_all(&log).unwrap();
+        let region = lend_all(&log).unwrap();
         drop(lend_all(&log));
         let key = log.key();
         manager.delete(key.topic_id, key.partition).await.unwrap();
         sleep(Duration::from_secs(1)).await;
-        assert!(loan.read(ALL).is_ok() && is_cut(1));
+        assert!(region.read(ALL).is_ok() && is_cut(1));
         if is_given_back {
-            drop(loan);
+            drop(region);
             sleep(Duration::from_secs(1)).await;
         } else {
             sleep(Duration::from_secs(60)).await;
-            assert!(loan.read(ALL).is_err());
+            assert!(region.read(ALL).is_err());
         }
         assert!(is_cut(0));
     }
@@ -134,16 +142,16 @@ async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
 #[tokio::test(start_paused = true)]
 async fn loans_take_an_eighth_as_many_descriptors_as_logs() {
     let (_world, _manager, log) = log_of(&[40_000]).await;
-    let mut loans: Vec<_> = (0..5000).map_while(|_| lend_all(&log)).collect();
-    assert_eq!(loans.len(), options().open_files_max / 8);
-    loans.pop();
+    let mut regions: Vec<_> = (0..5000).map_while(|_| lend_all(&log)).collect();
+    assert_eq!(regions.len(), options().open_files_max / 8);
+    regions.pop();
     assert!(lend_all(&log).is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_loan_ends_in_a_tail_that_recovery_cuts_without_care() {
     let (_world, manager, log) = log_of(&[40_000]).await;
-    log.set_class(Durability::QuorumFsync).await.unwrap();
+    log.set_durability(Durability::QuorumFsync).await.unwrap();
     manager.checkpoint().await.unwrap();
     assert!(lend_all(&log).is_some());
     write(&log, 1, b"value");
@@ -204,11 +212,11 @@ mod in_a_socket {
         let (_dir, _manager, log) = one_record().await;
         let stays = read_all(&log);
         write(&log, 1, &[1; 70_000]);
-        let loan = (0..2).find_map(|_| {
+        let region = (0..2).find_map(|_| {
             read_all(&log);
             lend_all(&log)
         });
-        let sent = send(loan.unwrap().place().0).await;
+        let sent = send(region.unwrap().place().0).await;
         log.truncate(Offset::new(1)).await.unwrap();
         assert_eq!(read_all(&log), stays);
         write(&log, 1, &[2; 70_000]);

@@ -3,7 +3,7 @@
 //!
 //! A loan has the batches that a read would return: their headers are looked at one by one. Whatever
 //! is unusual is left to the read, which has the errors. Two things take bytes from a file: the
-//! remover, which waits for [`Loans`], and a truncation. One that reaches what was lent makes the
+//! remover, which waits for [`FileRegions`], and a truncation. One that reaches what was lent makes the
 //! segment's loans void, because records that are not committed may take their place (I2).
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::batch::{HEADER_BYTES, Header};
 use crate::log::{PartitionLog, State};
 
 /// Less is copied: the system calls of a loan cost as much as that.
-const LOAN_BYTES_MIN: usize = 64 << 10;
+const REGION_BYTES_MIN: usize = 64 << 10;
 /// No loan ends behind a recovery point by less. A recovery spares the sockets of the process before it
 /// at the price of a write to the device, and shall not pay that for thousands of barely dirty logs.
 pub(in crate::log) const LENT_TAIL_BYTES_MIN: u64 = 256 << 10;
@@ -32,15 +32,15 @@ const WINDOW_BYTES: usize = 32 << 10;
 
 /// Whole batches that lie in a file, or what is left of them to be sent.
 #[derive(Clone, Debug)]
-pub struct Loan {
+pub struct FileRegion {
     file: Arc<dyn File>,
     position: u64,
     len: usize,
-    is_void: Arc<AtomicBool>,
+    is_invalidated: Arc<AtomicBool>,
     _ticket: Arc<Ticket>,
 }
 
-impl Loan {
+impl FileRegion {
     /// The file and the position of the first byte in it, while it [is good](Self::is_good).
     #[must_use]
     pub fn place(&self) -> (&dyn File, u64) {
@@ -67,8 +67,8 @@ impl Loan {
 
     /// False once lent bytes of its segment were truncated: other records may lie there.
     #[must_use]
-    pub fn is_good(&self) -> bool {
-        !self.is_void.load(Ordering::SeqCst)
+    pub fn is_valid(&self) -> bool {
+        !self.is_invalidated.load(Ordering::SeqCst)
     }
 
     /// A copy of the first bytes, at most `bytes_max`; an error if they are there no more. May wait
@@ -76,7 +76,7 @@ impl Loan {
     pub fn read(&self, bytes_max: usize) -> io::Result<Bytes> {
         let len = self.len.min(bytes_max);
         let bytes = read_up_to(&*self.file, self.position, len)?;
-        if !self.is_good() {
+        if !self.is_valid() {
             return Err(io::Error::other("the log was truncated meanwhile"));
         }
         match bytes.len() == len {
@@ -88,7 +88,7 @@ impl Loan {
 
 /// The loans of all logs that are out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Loans(watch::Sender<Out>);
+pub(crate) struct FileRegions(watch::Sender<Out>);
 
 #[derive(Debug, Default)]
 struct Out {
@@ -100,11 +100,11 @@ struct Out {
 /// Counts a loan until it is dropped.
 #[derive(Debug)]
 struct Ticket {
-    loans: Loans,
+    regions: FileRegions,
     file: u64,
 }
 
-impl Loans {
+impl FileRegions {
     /// `None` if `max` are out.
     fn ticket(&self, file: u64, max: usize) -> Option<Ticket> {
         let is_given = self.0.send_if_modified(|out| {
@@ -115,8 +115,8 @@ impl Loans {
             }
             has_room
         });
-        let loans = self.clone();
-        is_given.then(|| Ticket { loans, file })
+        let regions = self.clone();
+        is_given.then(|| Ticket { regions, file })
     }
 
     /// What is ready when no loan of a file is out any more; `None` if none is.
@@ -132,7 +132,7 @@ impl Loans {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.loans.0.send_modify(|out| {
+        self.regions.0.send_modify(|out| {
             out.all -= 1;
             if let Some(count @ 2..) = out.of_file.remove(&self.file) {
                 out.of_file.insert(self.file, count - 1);
@@ -147,20 +147,25 @@ impl PartitionLog {
     /// they are below 64 KiB, not in memory, just behind a checkpoint, too many loans are out, or
     /// anything is wrong. Does not wait for their pages.
     #[must_use]
-    pub fn lend(&self, from: Offset, bytes_max: usize, upto: Offset) -> Option<Loan> {
+    pub fn read_zero_copy(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        upto: Offset,
+    ) -> Option<FileRegion> {
         let place = self.find(from, upto).ok()??;
         let (position, len, next) = place.measure(from, bytes_max, upto)?;
         // Each may be the last to hold a descriptor. Counted before the look below, so that the
         // remover cannot come between.
         let max = self.shared.options.open_files_max / 8;
-        let ticket = self.shared.loans.ticket(place.file.identity()?, max)?;
+        let ticket = self.shared.regions.ticket(place.file.identity()?, max)?;
         let mut state = self.lock();
         let end = position + len as u64;
         if state.generations() != place.generations || state.is_in_short_tail(place.base, end) {
             return None;
         }
         let at = state.segment_of(place.base)?;
-        let is_void = state.segments.get_mut(at)?.lend(end);
+        let is_invalidated = state.segments.get_mut(at)?.register_region(end);
         let mark = Mark {
             next,
             base: place.base,
@@ -168,11 +173,11 @@ impl PartitionLog {
             generations: place.generations,
         };
         state.mark(from, mark);
-        Some(Loan {
+        Some(FileRegion {
             file: place.file,
             position,
             len,
-            is_void,
+            is_invalidated,
             _ticket: Arc::new(ticket),
         })
     }
@@ -205,7 +210,7 @@ impl Place {
         };
         let left = usize::try_from(self.size.checked_sub(position)?).ok()?;
         let most = left.min(bytes_max);
-        if most < LOAN_BYTES_MIN || !self.file.is_resident(position, most) {
+        if most < REGION_BYTES_MIN || !self.file.is_resident(position, most) {
             return None;
         }
         let (mut len, mut next) = (0, from);
@@ -220,7 +225,7 @@ impl Place {
             len += header.size;
             next = header.next_offset();
         }
-        (len >= LOAN_BYTES_MIN).then_some((position, len, next))
+        (len >= REGION_BYTES_MIN).then_some((position, len, next))
     }
 
     /// The headers of whole batches from `position` on, up to one that is damaged or not in memory.
