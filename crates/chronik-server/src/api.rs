@@ -1,7 +1,7 @@
-//! What clients may ask. One file per API; the table below is the only list.
+//! The Kafka APIs. One file per API; [`TABLE`] is the only list, and [`admit`] the only way in.
 //!
 //! The advertised versions come from the handlers themselves, so nothing can be advertised that
-//! does not exist. Absent: broker-only APIs, which have a listener and a table of their own.
+//! does not exist. Absent: the APIs between nodes, which have their own listener (`listener::peer`).
 
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -40,13 +40,14 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use chronik_log::FileRegion;
 use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
     decode_request_header, encode_response_around,
 };
+use chronik_types::Instant;
 
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
@@ -54,7 +55,7 @@ use crate::resources::memory_budget::Reservation;
 
 /// Every API that clients are served, by key.
 pub(crate) const TABLE: &[Api] = &[
-    produce::API,
+    Api::of::<produce::Produce>(),
     Api::of::<fetch::Fetch>(),
     Api::of::<list_offsets::ListOffsets>(),
     Api::of::<metadata::Metadata>(),
@@ -93,44 +94,67 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<describe_topic_partitions::DescribeTopicPartitions>(),
 ];
 
-/// One API: its versions and what answers it.
+/// One API: its versions and its handler.
 pub(crate) struct Api {
     key: ApiKey,
     min: i16,
     max: i16,
-    call: fn(Context, RequestFrame, Limits) -> Pending,
+    is_pipelined: bool,
+    call: fn(Context, RequestFrame, Limits) -> BoxFuture<Result<PendingAnswer, Refused>>,
 }
 
-type Pending = Pin<Box<dyn Future<Output = Result<Answer, Refused>> + Send>>;
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What answers one API.
+/// The response to a request that has been admitted.
+pub(crate) type PendingAnswer = BoxFuture<Result<Answer, Refused>>;
+
+/// Handles one API.
 pub(crate) trait Handler: 'static {
     /// The request.
     type Request: Request<Response: Send> + Send;
     /// The versions served, which are the ones advertised.
     const VERSIONS: RangeInclusive<i16>;
+    /// Whether a request may start while earlier responses on its connection are still pending.
+    const IS_PIPELINED: bool = false;
 
-    /// Answers. Errors are codes within the response.
+    /// Handles a request. Errors are codes within the response.
     fn handle(
         context: Context,
         request: Self::Request,
     ) -> impl Future<Output = Handled<<Self::Request as Request>::Response>> + Send;
 }
 
-/// A response, with the room it takes until it is sent.
-pub(crate) struct Handled<R> {
-    pub(crate) response: R,
-    /// For each field of records in it, in their order: what is sent in its place. May end early.
-    pub(crate) regions: Vec<Option<FileRegion>>,
-    pub(crate) held: Option<Reservation>,
+/// What a handler returns.
+pub(crate) enum Handled<R> {
+    /// The response is complete.
+    Now(Completed<R>),
+    /// The request has taken effect, so the connection may start the next one. The response follows.
+    Later(BoxFuture<Completed<R>>),
 }
 
 impl<R> From<R> for Handled<R> {
+    fn from(response: R) -> Self {
+        Self::Now(response.into())
+    }
+}
+
+/// A response, with the memory that it takes until it is sent.
+pub(crate) struct Completed<R> {
+    pub(crate) response: R,
+    /// For each records field in order: the file region that is sent in its place. May end early.
+    pub(crate) regions: Vec<Option<FileRegion>>,
+    pub(crate) held: Option<Reservation>,
+    /// False for a Produce with acks=0. If such a response has an error, the connection is closed.
+    pub(crate) is_sent: bool,
+}
+
+impl<R> From<R> for Completed<R> {
     fn from(response: R) -> Self {
         Self {
             response,
             regions: Vec::new(),
             held: None,
+            is_sent: true,
         }
     }
 }
@@ -142,12 +166,9 @@ pub(crate) struct ConnectionInfo {
     pub(crate) listener: Arc<str>,
     /// The client's address.
     pub(crate) peer: SocketAddr,
-    /// Name and version of the client's software, once ApiVersions told them.
+    /// Name and version of the client's software, from its ApiVersions request.
     pub(crate) software: OnceLock<(String, String)>,
 }
-
-/// A reply to come.
-pub(crate) type PendingAnswer = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
 /// What a handler is given besides the request.
 #[derive(Clone)]
@@ -155,65 +176,57 @@ pub(crate) struct Context {
     pub(crate) node: Arc<Broker>,
     pub(crate) connection: Arc<ConnectionInfo>,
     pub(crate) version: i16,
-    /// What the client calls itself in this request.
+    /// The `client.id` in the request header.
     pub(crate) client_id: Option<Str>,
-    /// What the request takes of the budget.
+    /// The size of the request body on the wire.
+    pub(crate) body_bytes: usize,
     pub(crate) memory: Arc<RequestMemory>,
 }
 
-/// What a request takes of the budget: given back once it is answered, or by whoever takes it over
-/// because the answer may be long in coming.
+/// A request's reservation in the memory budget. It is released when the handler is done, unless
+/// a coordinator takes it over because the response may take long.
 #[derive(Debug)]
 pub(crate) struct RequestMemory(Mutex<Option<Reservation>>);
 
 impl RequestMemory {
-    fn new(reservation: Reservation) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Some(reservation))))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Reservation>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The request is read and takes no more than this.
     fn shrink_to(&self, bytes: usize) {
-        if let Some(reservation) = &mut *self.lock() {
+        if let Some(reservation) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             reservation.shrink_to(bytes);
         }
     }
 
-    /// Hands it over.
+    /// Takes the reservation over.
     pub(crate) fn take(&self) -> Option<Reservation> {
-        self.lock().take()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
 /// What goes back to the client.
 pub(crate) enum Answer {
-    /// These bytes; what is held is given back once they are sent.
+    /// These bytes; the reservation is released once they are sent.
     Reply {
         reply: Reply,
         held: Option<Reservation>,
     },
-    /// Nothing: a produce with acks=0.
+    /// Nothing: a Produce with acks=0.
     Nothing,
-    /// The end of the connection: a produce with acks=0 failed, and this is how it learns.
-    Close,
 }
 
-/// A request that has no answer in the protocol: the connection ends.
+/// A failure that the protocol has no response for: the connection is closed.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// Its header cannot be read or names no API.
+    /// The header is malformed or names no API.
     Header(HeaderError),
-    /// An API or version that is not served.
+    /// The API or version is not served.
     Unsupported { api_key: ApiKey, version: i16 },
-    /// Its body cannot be read.
+    /// The body is malformed.
     Body { api_key: ApiKey, error: DecodeError },
-    /// Our own answer does not fit the version, which is our mistake.
+    /// The response cannot be encoded in the request's version, which is a bug.
     Unencodable { api_key: ApiKey, error: EncodeError },
-    /// This node has nothing to tell yet: the client is to ask another one.
+    /// This node has no metadata yet; the client should try another broker.
     NoCluster,
+    /// A Produce with acks=0 failed. Closing the connection makes the client refresh its metadata.
+    FailedWithoutResponse,
 }
 
 impl fmt::Display for Refused {
@@ -229,7 +242,8 @@ impl fmt::Display for Refused {
             Self::Unencodable { api_key, error } => {
                 write!(f, "cannot encode the {} response: {error}", api_key.name())
             }
-            Self::NoCluster => f.write_str("this node is in no cluster yet and knows no topics"),
+            Self::NoCluster => f.write_str("this node has not joined a cluster yet"),
+            Self::FailedWithoutResponse => f.write_str("a produce with acks=0 failed"),
         }
     }
 }
@@ -242,19 +256,12 @@ impl From<HeaderError> for Refused {
 
 impl Api {
     const fn of<H: Handler>() -> Self {
-        Self::new(<H::Request as Request>::KEY, H::VERSIONS, call::<H>)
-    }
-
-    const fn new(
-        key: ApiKey,
-        versions: RangeInclusive<i16>,
-        call: fn(Context, RequestFrame, Limits) -> Pending,
-    ) -> Self {
         Self {
-            key,
-            min: *versions.start(),
-            max: *versions.end(),
-            call,
+            key: <H::Request as Request>::KEY,
+            min: *H::VERSIONS.start(),
+            max: *H::VERSIONS.end(),
+            is_pipelined: H::IS_PIPELINED,
+            call: call::<H>,
         }
     }
 
@@ -263,84 +270,23 @@ impl Api {
     }
 }
 
-fn call<H: Handler>(context: Context, frame: RequestFrame, limits: Limits) -> Pending {
-    Box::pin(async move {
-        let version = frame.version;
-        let correlation_id = frame.correlation_id;
-        let size = frame.body.len();
-        let (request, charged) = decode_charged::<H::Request>(&frame, limits)?;
-        drop(frame);
-        let memory = Arc::clone(&context.memory);
-        memory.shrink_to(size + charged);
-        let node = Arc::clone(&context.node);
-        let Handled {
-            response,
-            regions,
-            held,
-        } = H::handle(context, request).await;
-        drop(memory);
-        node.metrics.errors(&response);
-        Ok(Answer::Reply {
-            reply: encode_with(correlation_id, version, &response, regions)?,
-            held,
-        })
-    })
+/// Whether the request may be admitted while earlier responses on its connection are pending.
+pub(crate) fn is_pipelined(frame: &Frame) -> bool {
+    let api = TABLE.iter().find(|api| api.key.code() == frame.api_key);
+    api.is_some_and(|api| api.is_pipelined)
 }
 
-fn decode<R: Request>(frame: &RequestFrame, limits: Limits) -> Result<R, Refused> {
-    decode_charged(frame, limits).map(|(request, _charged)| request)
-}
-
-/// As [`decode`], with the bytes that its arrays take.
-fn decode_charged<R: Request>(frame: &RequestFrame, limits: Limits) -> Result<(R, usize), Refused> {
-    frame.decode::<R>(limits).map_err(|error| Refused::Body {
-        api_key: R::KEY,
-        error,
-    })
-}
-
-fn encode<R: Response>(correlation_id: i32, version: i16, response: &R) -> Result<Reply, Refused> {
-    encode_with(correlation_id, version, response, Vec::new())
-}
-
-/// As [`encode`], with [`Handled::regions`].
-fn encode_with<R: Response>(
-    correlation_id: i32,
-    version: i16,
-    response: &R,
-    regions: Vec<Option<FileRegion>>,
-) -> Result<Reply, Refused> {
-    let gaps = regions
-        .iter()
-        .map(|region| region.as_ref().map(FileRegion::len));
-    let encoded = encode_response_around(correlation_id, version, response, gaps.collect());
-    let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
-        api_key: R::KEY,
-        error,
-    })?;
-    let regions = regions.into_iter().flatten().zip(behind).collect();
-    Ok(Reply { rope, regions })
-}
-
-fn limits(frame: &Frame) -> Limits {
-    Limits {
+/// Admits a request and runs its handler. When this returns the request has taken effect, and the
+/// connection may admit the next one.
+pub(crate) async fn admit(
+    node: Arc<Broker>,
+    connection: Arc<ConnectionInfo>,
+    frame: Frame,
+) -> Result<PendingAnswer, Refused> {
+    let limits = Limits {
         memory_max: frame.memory_max,
         ..Limits::default()
-    }
-}
-
-fn find(api_key: ApiKey) -> Option<&'static Api> {
-    TABLE.iter().find(|api| api.key == api_key)
-}
-
-/// Answers a request that is first in line.
-pub(crate) async fn serve(
-    node: &Arc<Broker>,
-    connection: &Arc<ConnectionInfo>,
-    frame: Frame,
-) -> Result<Answer, Refused> {
-    let started = node.env.clock.now();
-    let limits = limits(&frame);
+    };
     node.metrics.bytes_in(frame.bytes.len());
     let Frame {
         bytes, reservation, ..
@@ -348,10 +294,10 @@ pub(crate) async fn serve(
     let header = decode_request_header(&bytes)?;
     drop(bytes);
     let (api_key, version) = (header.api_key, header.version);
-    let api = match find(api_key) {
+    let api = match TABLE.iter().find(|api| api.key == api_key) {
         Some(api) if api.serves(version) => api,
         _ if api_key == ApiKey::ApiVersions => {
-            return api_versions::unsupported(header.correlation_id);
+            return Ok(ready(api_versions::unsupported(header.correlation_id)));
         }
         _ => return Err(Refused::Unsupported { api_key, version }),
     };
@@ -359,48 +305,99 @@ pub(crate) async fn serve(
         return Err(Refused::NoCluster);
     }
     let context = Context {
-        node: Arc::clone(node),
-        connection: Arc::clone(connection),
-        version,
-        client_id: header.client_id.clone(),
-        memory: RequestMemory::new(reservation),
-    };
-    let answer = (api.call)(context, header, limits).await;
-    let elapsed = node.env.clock.now().since(started);
-    node.metrics.request(api_key.name(), elapsed);
-    answer
-}
-
-/// The ordered stage of a produce: it has its place in the log when this returns, and its answer
-/// comes later.
-pub(crate) async fn dispatch_produce(
-    node: Arc<Broker>,
-    connection: Arc<ConnectionInfo>,
-    frame: Frame,
-) -> Result<PendingAnswer, Refused> {
-    // Back-pressure: the journal is full, and appending more would only wait.
-    node.replicas.logs().wait_for_journal_space().await;
-    let limits = limits(&frame);
-    node.metrics.bytes_in(frame.bytes.len());
-    let header = decode_request_header(&frame.bytes)?;
-    let version = header.version;
-    if !produce::API.serves(version) {
-        return Err(Refused::Unsupported {
-            api_key: ApiKey::Produce,
-            version,
-        });
-    }
-    let context = Context {
         node,
         connection,
         version,
         client_id: header.client_id.clone(),
-        memory: RequestMemory::new(frame.reservation),
+        body_bytes: header.body.len(),
+        memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
-    produce::dispatch(context, &header, limits).await
+    (api.call)(context, header, limits).await
 }
 
-/// The text of an error for people, as a nullable field.
+/// Decodes the request, runs its handler, and encodes the response once it is complete.
+fn call<H: Handler>(
+    context: Context,
+    frame: RequestFrame,
+    limits: Limits,
+) -> BoxFuture<Result<PendingAnswer, Refused>> {
+    Box::pin(async move {
+        let responder = Responder {
+            node: Arc::clone(&context.node),
+            memory: Arc::clone(&context.memory),
+            correlation_id: frame.correlation_id,
+            version: frame.version,
+            started: context.node.env.clock.now(),
+        };
+        let api_key = frame.api_key;
+        let decoded = frame.decode::<H::Request>(limits);
+        let (request, charged) = decoded.map_err(|error| Refused::Body { api_key, error })?;
+        drop(frame);
+        // A pipelined request keeps its whole reservation: it also covers the pending response.
+        if !H::IS_PIPELINED {
+            context.memory.shrink_to(context.body_bytes + charged);
+        }
+        Ok(match H::handle(context, request).await {
+            Handled::Now(completed) => ready(responder.respond(completed)),
+            Handled::Later(completed) => Box::pin(async { responder.respond(completed.await) }),
+        })
+    })
+}
+
+fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
+    Box::pin(std::future::ready(answer))
+}
+
+/// What is kept of a request until its response is complete.
+struct Responder {
+    node: Arc<Broker>,
+    memory: Arc<RequestMemory>,
+    correlation_id: i32,
+    version: i16,
+    started: Instant,
+}
+
+impl Responder {
+    /// Releases the request's memory, records its metrics and encodes the response.
+    fn respond<R: Response>(self, completed: Completed<R>) -> Result<Answer, Refused> {
+        drop(self.memory);
+        let has_error = self.node.metrics.errors(&completed.response);
+        let answer = if completed.is_sent {
+            encode(self.correlation_id, self.version, completed)
+        } else if has_error {
+            Err(Refused::FailedWithoutResponse)
+        } else {
+            Ok(Answer::Nothing)
+        };
+        let elapsed = self.node.env.clock.now().since(self.started);
+        self.node.metrics.request(R::KEY.name(), elapsed);
+        answer
+    }
+}
+
+fn encode<R: Response>(
+    correlation_id: i32,
+    version: i16,
+    completed: Completed<R>,
+) -> Result<Answer, Refused> {
+    let Completed {
+        response,
+        regions,
+        held,
+        ..
+    } = completed;
+    let gaps = regions.iter().map(|gap| gap.as_ref().map(FileRegion::len));
+    let encoded = encode_response_around(correlation_id, version, &response, gaps.collect());
+    let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
+        api_key: R::KEY,
+        error,
+    })?;
+    let regions = regions.into_iter().flatten().zip(behind).collect();
+    let reply = Reply { rope, regions };
+    Ok(Answer::Reply { reply, held })
+}
+
+/// An error message as a nullable field.
 pub(crate) fn message(text: Option<String>) -> Option<Str> {
     text.map(Str::from)
 }

@@ -105,8 +105,5 @@ pub(super) fn unsupported(correlation_id: i32) -> Result<Answer, Refused> {
             .collect(),
         ..ApiVersionsResponse::default()
     };
-    Ok(Answer::Reply {
-        reply: super::encode(correlation_id, 0, &response)?,
-        held: None,
-    })
+    super::encode(correlation_id, 0, response.into())
 }

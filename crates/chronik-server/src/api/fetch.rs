@@ -21,7 +21,7 @@ use chronik_protocol::generated::fetch_response::{
 };
 use chronik_types::ErrorCode;
 
-use super::{Context, Handled, Handler};
+use super::{Completed, Context, Handled, Handler};
 use crate::broker::fetch_session::PartitionAnswer;
 use crate::replica::partition::{FetchWaiter, Partition};
 use read::{Outcome, Plan, ReadLimits};
@@ -134,7 +134,7 @@ fn respond(context: &Context, session_id: i32, mut outcome: Outcome) -> Handled<
         .collect();
     context.node.metrics.fetched(outcome.bytes);
     let answers = outcome.answers.iter_mut();
-    Handled {
+    Handled::Now(Completed {
         regions: answers.map(|answer| answer.region.take()).collect(),
         response: FetchResponse {
             session_id,
@@ -143,7 +143,8 @@ fn respond(context: &Context, session_id: i32, mut outcome: Outcome) -> Handled<
             ..FetchResponse::default()
         },
         held: outcome.held,
-    }
+        is_sent: true,
+    })
 }
 
 /// Groups neighbours of the same topic.

@@ -64,7 +64,7 @@ fn look_up(
     if epoch == positions.leader_epoch {
         return Ok(Some((epoch, positions.high_watermark)));
     }
-    Ok(partition.log.epoch_end(epoch))
+    Ok(partition.epoch_end(epoch))
 }
 
 fn respond(

@@ -1,15 +1,14 @@
 //! Produce: v3-v13 (advertised from 0, see `api_versions`).
 //!
-//! Behaviour: an ordered stage validates each partition's batch and gives it its place in the
-//! log; the answer follows when the acks are met. A partition's error never fails its siblings.
-//! acks=0 has no reply; if one of its partitions fails the connection ends, which is how the
-//! client learns. Keeps I1: success is answered only after the promised durability.
-//! The client may have heard of a new topic or leader from another node, before this one: so what this node
-//! does not know or lead is tried again once it has caught up. The other batches have their places by then.
+//! Batches are validated and appended in request order; the response follows when the acks are
+//! met. An error in one partition never fails the others. Keeps I1: success is returned only after
+//! the promised durability. A client may learn of a new topic or leader before this node does, so
+//! partitions that are unknown or not led here are retried once after a metadata read barrier.
 //! Version notes: v5 log start offset; v7 zstd; v8 record errors and messages (KIP-467);
 //! v10 leader hints (KIP-951); v13 topic ids (KIP-516).
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
@@ -20,25 +19,60 @@ use chronik_protocol::generated::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
 };
-use chronik_protocol::{ApiKey, Limits, RequestFrame, Response as _};
 use chronik_replication::Acks;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
-use super::PendingAnswer;
-use super::{Answer, Api, Context, Pending, Refused, decode, encode, message};
+use super::{Completed, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
 
-pub(super) const API: Api = Api::new(ApiKey::Produce, 3..=13, never);
+pub(super) struct Produce;
 
-/// Produce has a stage of its own, [`dispatch`].
-fn never(_: Context, frame: RequestFrame, _: Limits) -> Pending {
-    Box::pin(std::future::ready(Err(Refused::Unsupported {
-        api_key: ApiKey::Produce,
-        version: frame.version,
-    })))
+impl Handler for Produce {
+    type Request = ProduceRequest;
+    const VERSIONS: RangeInclusive<i16> = 3..=13;
+    const IS_PIPELINED: bool = true;
+
+    /// Appends every batch; the response follows when the acks are met.
+    async fn handle(context: Context, request: ProduceRequest) -> Handled<ProduceResponse> {
+        // Backpressure: while the journal is full, the connection reads no further request.
+        context.node.replicas.logs().wait_for_journal_space().await;
+        let acks = Acks::from_wire(request.acks);
+        let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        let mut writer = Writer {
+            context: &context,
+            allowance: Allowance::new(context.body_bytes),
+            acks,
+            is_transactional: request.transactional_id.is_some(),
+            hints: BTreeSet::new(),
+            waiting: Vec::new(),
+            refused: Vec::new(),
+            is_current: true,
+        };
+        let mut response = ProduceResponse {
+            responses: writer.topics(&request.topic_data),
+            ..ProduceResponse::default()
+        };
+        if !writer.refused.is_empty() {
+            writer.is_current = context.node.wait_for_read_barrier().await;
+            writer.try_again(&request.topic_data, &mut response.responses);
+        }
+        let Writer {
+            mut hints, waiting, ..
+        } = writer;
+        Handled::Later(Box::pin(async move {
+            wait(&context, &mut response, waiting, timeout, &mut hints).await;
+            if !hints.is_empty() {
+                response.node_endpoints = endpoints(&context, &hints);
+            }
+            Completed {
+                is_sent: acks != Some(Acks::None),
+                ..response.into()
+            }
+        }))
+    }
 }
 
 /// A partition's answer, with what it still waits for.
@@ -49,69 +83,8 @@ struct Waiting {
     committed: Committed,
 }
 
-/// Gives every batch its place in the log, then returns the answer to come.
-pub(super) async fn dispatch(
-    context: Context,
-    frame: &RequestFrame,
-    limits: Limits,
-) -> Result<PendingAnswer, Refused> {
-    let started = context.node.env.clock.now();
-    let request: ProduceRequest = decode(frame, limits)?;
-    let (version, correlation_id) = (frame.version, frame.correlation_id);
-    let acks = Acks::from_wire(request.acks);
-    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let mut writer = Writer {
-        context: &context,
-        allowance: Allowance::new(frame.body.len()),
-        acks,
-        is_transactional: request.transactional_id.is_some(),
-        hints: BTreeSet::new(),
-        waiting: Vec::new(),
-        refused: Vec::new(),
-        is_current: true,
-    };
-    let mut response = ProduceResponse {
-        responses: writer.topics(&request.topic_data),
-        ..ProduceResponse::default()
-    };
-    if !writer.refused.is_empty() {
-        writer.is_current = context.node.wait_for_read_barrier().await;
-        writer.try_again(&request.topic_data, &mut response.responses);
-    }
-    let Writer {
-        mut hints, waiting, ..
-    } = writer;
-    Ok(Box::pin(async move {
-        wait(&context, &mut response, waiting, timeout, &mut hints).await;
-        if !hints.is_empty() {
-            response.node_endpoints = endpoints(&context, &hints);
-        }
-        drop(context.memory.take());
-        let elapsed = context.node.env.clock.now().since(started);
-        context
-            .node
-            .metrics
-            .request(ApiKey::Produce.name(), elapsed);
-        context.node.metrics.errors(&response);
-        if acks == Some(Acks::None) {
-            return if has_error(&response) {
-                Answer::Close
-            } else {
-                Answer::Nothing
-            };
-        }
-        match encode(correlation_id, version, &response) {
-            Ok(reply) => Answer::Reply { reply, held: None },
-            Err(refused) => {
-                tracing::error!(event = "unencodable", %refused, "a produce response");
-                Answer::Close
-            }
-        }
-    }))
-}
-
-/// Waits until every partition is as durable as asked, or until the request's own timeout. Who leads
-/// what is led elsewhere by then comes to the `hints`.
+/// Waits until every partition has the requested acks, or until the request's timeout. The new
+/// leaders of partitions that moved meanwhile are added to `hints`.
 async fn wait(
     context: &Context,
     response: &mut ProduceResponse,
@@ -190,12 +163,6 @@ fn hint(
         };
         hints.insert(node);
     }
-}
-
-fn has_error(response: &ProduceResponse) -> bool {
-    let mut found = false;
-    response.visit_errors(&mut |code| found |= code != ErrorCode::None.code());
-    found
 }
 
 struct Writer<'a> {
@@ -368,7 +335,7 @@ fn record_errors(rejected: &Rejected) -> Vec<BatchIndexAndErrorMessage> {
         .collect()
 }
 
-/// Illegal acks are told of partitions that there are; what there is not is told first.
+/// UNKNOWN_TOPIC_OR_PARTITION takes precedence over INVALID_REQUIRED_ACKS.
 fn illegal_acks(image: &MetadataImage, topic: TopicId, partition: i32) -> ErrorCode {
     let partition = PartitionId::new(partition);
     match image

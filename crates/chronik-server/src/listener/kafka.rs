@@ -1,13 +1,12 @@
-//! One client connection: requests in, replies out in exactly their order.
+//! Kafka clients: the accept loop, and one connection's requests in and responses out, in order.
 //!
 //! ```text
-//! frame ─► Produce? ── dispatch (takes its place in the log) ─► queue of pending replies ─► socket
-//!              └ else ─ waits until it is first in line, then runs; its reply goes out at once
+//! frame ─► api::admit (the request takes effect) ─► queue of pending responses ─► socket
 //! ```
 //!
-//! Only Produce behind Produce overlaps. Keeps I14: what a client can make us hold is
-//! in its frames' reservations, and a client that does not read its replies is cut off.
-//! Absent: the meaning of requests.
+//! A pipelined request (Produce) is admitted while earlier responses are pending; any other waits
+//! until the queue is empty. Keeps I14: a client's memory use is in its frames' reservations, and a
+//! client that does not read its responses is disconnected. Absent: the meaning of requests.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -34,7 +33,6 @@ enum End {
     Refused(Refused),
     Write(WriteEnd),
     Idle,
-    FailedWithoutReply,
 }
 
 impl fmt::Display for End {
@@ -44,7 +42,6 @@ impl fmt::Display for End {
             Self::Refused(refused) => refused.fmt(f),
             Self::Write(end) => end.fmt(f),
             Self::Idle => f.write_str("idle"),
-            Self::FailedWithoutReply => f.write_str("a produce with acks=0 failed"),
         }
     }
 }
@@ -56,7 +53,7 @@ impl End {
             Self::Read(ReadEnd::Closed | ReadEnd::Io(_))
             | Self::Write(WriteEnd::Io(_) | WriteEnd::Records(_))
             | Self::Idle => false,
-            Self::Read(_) | Self::Refused(_) | Self::Write(_) | Self::FailedWithoutReply => true,
+            Self::Read(_) | Self::Refused(_) | Self::Write(_) => true,
         }
     }
 }
@@ -88,14 +85,10 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             software: OnceLock::new(),
         };
         let panicked = Arc::clone(&node);
-        task::spawn_isolated(
-            // Boxed, or each future that wraps it has room for a copy of its kilobytes.
-            Box::pin(serve(Arc::clone(&node), socket, info, charge)),
-            move || {
-                panicked.metrics.connection_panicked();
-                tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
-            },
-        );
+        task::spawn_isolated(serve(Arc::clone(&node), socket, info, charge), move || {
+            panicked.metrics.connection_panicked();
+            tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
+        });
     }
 }
 
@@ -129,7 +122,9 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
         .node
         .metrics
         .connection_closed(end.is_violation());
-    if end.is_violation() {
+    if let End::Refused(refused @ Refused::Unencodable { .. }) = &end {
+        tracing::error!(event = "unencodable", %refused, "closing the connection because of a bug");
+    } else if end.is_violation() {
         tracing::warn!(event = "connection_refused", %peer, %listener, "closing: {end}");
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing: {end}");
@@ -143,25 +138,25 @@ struct Connection {
     writer: ReplyWriter,
     info: Arc<ConnectionInfo>,
     node: Arc<Broker>,
-    /// Replies of produce requests in progress, oldest first.
+    /// Responses to admitted requests, oldest first.
     pending: VecDeque<PendingAnswer>,
 }
 
 enum Event {
-    Answer(Answer),
+    Answer(Result<Answer, Refused>),
     Frame(Result<Frame, ReadEnd>),
     Idle,
 }
 
 impl Connection {
     async fn run(&mut self) -> End {
-        // A request that is not a Produce and not yet first in line.
+        // A request that is not pipelined and waits for earlier responses.
         let mut held: Option<Frame> = None;
         loop {
             if self.pending.is_empty()
                 && let Some(frame) = held.take()
             {
-                if let Err(end) = self.serve_in_line(frame).await {
+                if let Err(end) = self.admit(frame).await {
                     return end;
                 }
                 continue;
@@ -174,8 +169,8 @@ impl Connection {
                         return end;
                     }
                 }
-                Event::Frame(Ok(frame)) if frame.is_produce() => {
-                    if let Err(end) = self.dispatch(frame).await {
+                Event::Frame(Ok(frame)) if api::is_pipelined(&frame) => {
+                    if let Err(end) = self.admit(frame).await {
                         return end;
                     }
                 }
@@ -203,21 +198,20 @@ impl Connection {
         }
     }
 
-    /// Gives a produce its place in the log. Should that take a while, those before it are answered
-    /// meanwhile.
-    async fn dispatch(&mut self, frame: Frame) -> Result<(), End> {
+    /// Admits a request. While that takes, responses to earlier requests are still sent.
+    async fn admit(&mut self, frame: Frame) -> Result<(), End> {
         let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
-        let mut dispatched = pin!(api::dispatch_produce(node, info, frame));
-        let dispatched = loop {
+        let mut admitted = pin!(api::admit(node, info, frame));
+        let admitted = loop {
             tokio::select! {
                 biased;
-                dispatched = &mut dispatched => break dispatched,
+                admitted = &mut admitted => break admitted,
                 answer = front(&mut self.pending), if !self.pending.is_empty() => {
                     self.answer(answer).await?;
                 }
             }
         };
-        match dispatched {
+        match admitted {
             Ok(answer) => {
                 self.pending.push_back(answer);
                 Ok(())
@@ -226,21 +220,13 @@ impl Connection {
         }
     }
 
-    async fn serve_in_line(&mut self, frame: Frame) -> Result<(), End> {
-        let answer = api::serve(&self.node, &self.info, frame)
-            .await
-            .map_err(End::Refused)?;
-        self.answer(answer).await
-    }
-
-    async fn answer(&mut self, answer: Answer) -> Result<(), End> {
-        match answer {
+    async fn answer(&mut self, answer: Result<Answer, Refused>) -> Result<(), End> {
+        match answer.map_err(End::Refused)? {
             Answer::Reply { reply, held } => {
                 self.node.metrics.bytes_out(reply.len());
                 self.writer.write(reply, held).await.map_err(End::Write)
             }
             Answer::Nothing => Ok(()),
-            Answer::Close => Err(End::FailedWithoutReply),
         }
     }
 
@@ -258,7 +244,7 @@ impl Connection {
 }
 
 /// The oldest pending reply, removed once it is there.
-async fn front(pending: &mut VecDeque<PendingAnswer>) -> Answer {
+async fn front(pending: &mut VecDeque<PendingAnswer>) -> Result<Answer, Refused> {
     poll_fn(|cx| match pending.front_mut() {
         None => Poll::Pending,
         Some(answer) => answer.as_mut().poll(cx).map(|answer| {

@@ -40,12 +40,6 @@ pub(crate) struct Frame {
     pub(crate) reservation: Reservation,
 }
 
-impl Frame {
-    pub(crate) fn is_produce(&self) -> bool {
-        self.api_key == ApiKey::Produce as i16
-    }
-}
-
 /// Why a connection's input ended.
 #[derive(Debug)]
 pub(crate) enum ReadEnd {

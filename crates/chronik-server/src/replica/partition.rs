@@ -1,16 +1,19 @@
-//! One partition on this node: its log, its replica state, and who waits for it.
+//! One partition on this node: its log, its replica state, and the requests that wait for it.
 //!
-//! A struct behind a short lock, not a task. Appends, durable positions and waiters
-//! meet under that lock, so nobody can miss what he waits for. Keeps I2 and I3 by asking
-//! `chronik-replication` before and after every append.
+//! A struct behind a short lock, not a task. Appends, durable offsets and waiters all change under
+//! that lock, so no wake-up is lost. Keeps I2 and I3 by consulting `chronik-replication` before and
+//! after every append.
 //!
-//! - `leading`: what a leader does for the nodes that copy it. - `following`: the other end.
-//! - `status`: what others see of it.
+//! - `leader`: serving followers and changing the ISR.
+//! - `follower`: appending and truncating as the leader says.
+//! - `read`: reads for consumers.
+//! - `status`: a snapshot for the simulation's checks.
 //!
-//! Absent: which partitions exist (`replica_manager`), and the wire.
+//! Absent: which partitions exist (`manager`), and the wire.
 
 mod follower;
 mod leader;
+mod read;
 mod status;
 
 use std::collections::BTreeMap;
@@ -27,6 +30,7 @@ use tokio::sync::{Notify, oneshot};
 
 pub(crate) use follower::{AfterFetch, NextFetch};
 pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
+pub(crate) use read::{ReadRequest, Records};
 pub use status::ReplicaStatus;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
@@ -188,7 +192,7 @@ struct State {
     checked_at: Option<Instant>,
     /// Exclusive end of what is known to be committed, as of the last change of roles.
     committed: Offset,
-    /// Are told when it moves.
+    /// Notified when the high watermark advances, so that it is checkpointed.
     high_watermarks: Arc<HighWatermarks>,
 }
 
@@ -290,7 +294,7 @@ impl Partition {
             self.carry_out(&mut state, effects);
             return;
         }
-        // Only who leads has nobody to ask.
+        // Only a new leader needs the checkpointed high watermark; followers get it from their leader.
         let known = self
             .committed(&state)
             .max(state.high_watermarks.take(&self.log));

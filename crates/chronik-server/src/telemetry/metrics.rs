@@ -121,15 +121,17 @@ impl Metrics {
             .observe(elapsed.as_secs_f64());
     }
 
-    /// Counts every error code of a response, as often as it stands there.
-    pub(crate) fn errors<R: Response>(&self, response: &R) {
-        let api = R::KEY.name();
+    /// Counts every error code of a response, and returns whether it has any.
+    pub(crate) fn errors<R: Response>(&self, response: &R) -> bool {
+        let (api, mut has_error) = (R::KEY.name(), false);
         response.visit_errors(&mut |code| {
             if code != ErrorCode::None.code() {
                 let error = ErrorCode::from_code(code).map_or("unknown", ErrorCode::name);
                 self.errors.get_or_create(&Error { api, error }).inc();
+                has_error = true;
             }
         });
+        has_error
     }
 
     pub(crate) fn bytes_in(&self, bytes: usize) {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_io::task;
-use chronik_log::{FileRegion, LogRead, PartitionLog, ReadError};
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
@@ -15,10 +13,11 @@ use chronik_protocol::generated::fetch_response::{
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
 use super::{Context, size};
-use crate::broker::Broker;
 use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
-use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
-use crate::replica::partition::{CurrentLeader, Partition, PartitionError, Positions};
+use crate::replica::error_code::{may_be_outdated, of_partition};
+use crate::replica::partition::{
+    CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
+};
 use crate::resources::memory_budget::Reservation;
 
 /// What the client limits.
@@ -64,18 +63,6 @@ impl From<PartitionError> for Refusal {
             code: of_partition(&error),
             leader: error.current_leader(),
         }
-    }
-}
-
-/// Whole batches.
-enum Records {
-    Read(Bytes),
-    ZeroCopy(FileRegion),
-}
-
-impl From<LogRead> for Records {
-    fn from(read: LogRead) -> Self {
-        Self::Read(read.batches)
     }
 }
 
@@ -266,16 +253,17 @@ impl Plan {
         }
         let left = self.limits.bytes.saturating_sub(outcome.bytes);
         let max_bytes = size(request.partition_max_bytes).min(left);
-        let read = read_records(
-            context,
-            held,
-            request.fetch_offset,
+        let read = held.read(
+            ReadRequest {
+                from: Offset::new(request.fetch_offset),
+                max_bytes,
+                at_least_one: outcome.bytes == 0,
+            },
             positions,
-            max_bytes,
-            outcome.bytes == 0,
+            &context.node.cold_reads,
         );
         match read.await {
-            Ok(Records::Read(records)) => {
+            Ok(Records::Copied(records)) => {
                 data.records = Some(records);
                 answer(data)
             }
@@ -326,73 +314,6 @@ fn find(
     held.map_err(Refusal::from)
 }
 
-/// Reads what is committed from `offset` on.
-async fn read_records(
-    context: &Context,
-    partition: &Arc<Partition>,
-    offset: i64,
-    positions: Positions,
-    max_bytes: usize,
-    at_least_one: bool,
-) -> Result<Records, ErrorCode> {
-    let from = Offset::new(offset);
-    if from < positions.log_start || from > partition.log.offsets().log_end {
-        return Err(ErrorCode::OffsetOutOfRange);
-    }
-    if from >= positions.high_watermark || (max_bytes == 0 && !at_least_one) {
-        return Ok(Records::Read(Bytes::new()));
-    }
-    let upto = positions.high_watermark;
-    let log = &partition.log;
-    let read = match log.is_recent(from) {
-        true => match log.read_zero_copy(from, max_bytes, upto) {
-            Some(region) => Ok(Records::ZeroCopy(region)),
-            None => log
-                .read(from, max_bytes, upto, at_least_one)
-                .map(Into::into),
-        },
-        false => read_cold(&context.node, log, from, max_bytes, upto, at_least_one).await,
-    };
-    match read {
-        Ok(records) => Ok(records),
-        Err(error) => {
-            let code = of_read(&error);
-            if code == ErrorCode::KafkaStorageError {
-                tracing::error!(event = "read_failed", topic = %partition.topic, partition = %partition.partition, %error, "cannot read records");
-            }
-            Err(code)
-        }
-    }
-}
-
-/// Reads what was not appended lately: where its bytes are in memory here, else on a thread of the
-/// pool, so that a read from the disk never delays another client.
-async fn read_cold(
-    node: &Broker,
-    log: &Arc<PartitionLog>,
-    from: Offset,
-    max_bytes: usize,
-    upto: Offset,
-    at_least_one: bool,
-) -> Result<Records, ReadError> {
-    let _turn = node.cold_reads.turn(&node.env.clock).await;
-    if let Some(region) = log.read_zero_copy(from, max_bytes, upto) {
-        node.cold_reads.spend(node.env.clock.now(), region.len());
-        return Ok(Records::ZeroCopy(region));
-    }
-    let here = log.read_resident(from, max_bytes, upto, at_least_one);
-    let read = match here.transpose() {
-        Some(read) => read,
-        None => {
-            let log = Arc::clone(log);
-            task::blocking(move || log.read(from, max_bytes, upto, at_least_one)).await
-        }
-    }?;
-    let bytes = read.batches.len();
-    node.cold_reads.spend(node.env.clock.now(), bytes);
-    Ok(read.into())
-}
-
 /// Whether the log below the fetch offset is another one than the client read (KIP-595). An offset
 /// that is not in the log, or an epoch that this log never had, says nothing about divergence.
 fn diverging(
@@ -407,7 +328,6 @@ fn diverging(
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let (found, end) = partition
-        .log
         .epoch_end(last_fetched)
         .ok_or(ErrorCode::OffsetOutOfRange)?;
     let is_diverging = found < last_fetched || end.get() < request.fetch_offset;

@@ -5,7 +5,7 @@ use std::pin::pin;
 use chronik_controller::{CreatableTopic, CreateTopics};
 use chronik_protocol::generated as m;
 use chronik_protocol::{
-    ApiKey, BatchBuilder, Codec, Limits, Request, Response, decode_response, encode_request,
+    BatchBuilder, Codec, Limits, Request, Response, decode_response, encode_request,
 };
 use chronik_types::{BrokerEpoch, DirectoryId, LogIndex, NodeId, PartitionId};
 
@@ -65,12 +65,8 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
         software: OnceLock::new(),
     });
-    let answer = if R::KEY == ApiKey::Produce {
-        let placed = api::dispatch_produce(node, connection, frame).await;
-        placed.unwrap().await
-    } else {
-        api::serve(&node, &connection, frame).await.unwrap()
-    };
+    let admitted = api::admit(node, connection, frame).await;
+    let answer = admitted.unwrap().await.unwrap();
     let Answer::Reply { reply, .. } = answer else {
         panic!("it has no answer")
     };

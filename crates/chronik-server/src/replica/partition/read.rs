@@ -1,0 +1,114 @@
+//! Reads for consumers. Keeps I2: nothing at or above the high watermark is returned.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_io::task;
+use chronik_log::{FileRegion, ReadError};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::{Partition, Positions};
+use crate::replica::error_code::of_read;
+use crate::resources::cold_read_throttle::ColdReadThrottle;
+
+/// What a consumer wants from one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadRequest {
+    pub(crate) from: Offset,
+    pub(crate) max_bytes: usize,
+    /// Whether the first batch is returned even if it exceeds `max_bytes` (KIP-74).
+    pub(crate) at_least_one: bool,
+}
+
+/// Whole batches.
+pub(crate) enum Records {
+    Copied(Bytes),
+    /// Sent from the page cache with `sendfile`.
+    ZeroCopy(FileRegion),
+}
+
+impl Records {
+    fn len(&self) -> usize {
+        match self {
+            Self::Copied(bytes) => bytes.len(),
+            Self::ZeroCopy(region) => region.len(),
+        }
+    }
+}
+
+impl Partition {
+    /// Reads committed batches, up to the high watermark in `positions`.
+    pub(crate) async fn read(
+        &self,
+        request: ReadRequest,
+        positions: Positions,
+        throttle: &ColdReadThrottle,
+    ) -> Result<Records, ErrorCode> {
+        let (from, upto) = (request.from, positions.high_watermark);
+        if from < positions.log_start || from > self.log.offsets().log_end {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        if from >= upto || (request.max_bytes == 0 && !request.at_least_one) {
+            return Ok(Records::Copied(Bytes::new()));
+        }
+        let read = match self.log.is_recent(from) {
+            true => self.read_recent(request, upto),
+            false => {
+                let clock = &self.replication.clock;
+                let _turn = throttle.turn(clock).await;
+                let read = self.read_cold(request, upto).await;
+                read.inspect(|records| throttle.spend(clock.now(), records.len()))
+            }
+        };
+        read.map_err(|error| {
+            let code = of_read(&error);
+            if code == ErrorCode::KafkaStorageError {
+                tracing::error!(event = "read_failed", topic = %self.topic, partition = %self.partition, %error, "cannot read records");
+            }
+            code
+        })
+    }
+
+    /// The largest leader epoch that is not above `epoch`, and the offset at which it ends.
+    pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.log.epoch_end(epoch)
+    }
+
+    /// Reads what was appended lately, and so is in the page cache.
+    fn read_recent(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
+        let ReadRequest {
+            from,
+            max_bytes,
+            at_least_one,
+        } = request;
+        if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
+            return Ok(Records::ZeroCopy(region));
+        }
+        let read = self.log.read(from, max_bytes, upto, at_least_one)?;
+        Ok(Records::Copied(read.batches))
+    }
+
+    /// Reads older records: here if they are in the page cache, else on a blocking thread, so that
+    /// a read from the disk never delays another client.
+    async fn read_cold(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
+        let ReadRequest {
+            from,
+            max_bytes,
+            at_least_one,
+        } = request;
+        if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
+            return Ok(Records::ZeroCopy(region));
+        }
+        let read = match self
+            .log
+            .read_resident(from, max_bytes, upto, at_least_one)?
+        {
+            Some(read) => read,
+            None => {
+                let log = Arc::clone(&self.log);
+                task::blocking(move || log.read(from, max_bytes, upto, at_least_one)).await?
+            }
+        };
+        Ok(Records::Copied(read.batches))
+    }
+}
