@@ -7,6 +7,7 @@
 mod code;
 mod events;
 mod layers;
+mod modules;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,7 @@ pub(crate) fn check() -> Report {
 fn check_files(files: &[SourceFile]) -> Report {
     let mut findings = rules::check(files);
     findings.extend(layers::check(files));
+    findings.extend(modules::check(files));
     findings.extend(events::check(files));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));
     Report {

@@ -55,6 +55,9 @@ const BANNED_OUTSIDE: &[(&str, &str)] = &[
     ("thread::spawn", "use chronik_io's tasks"),
     ("thread::sleep", "use chronik_io's clock"),
 ];
+/// The one file whose lock only makes callers take turns.
+const LOCK_WITHOUT_STATE: &str = "/decompression_budget.rs";
+
 const ENVIRONMENT: &[&str] = &["env::var", "env::vars", "env::set_var", "env::remove_var"];
 
 /// Words that a finished text does not contain, with their neighbours checked.
@@ -83,6 +86,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
             if file.is_rust() {
                 check.keeps_to_its_layer();
                 check.leaves_the_world_to_the_seam();
+                check.takes_locks_from_the_seam();
                 check.has_no_random_order();
                 check.reads_no_environment();
             }
@@ -215,10 +219,7 @@ impl Check<'_> {
     fn is_not_too_long(&mut self) {
         let lines = self.file.text.lines().count();
         if lines > LINES_MAX && !self.file.is_generated() {
-            self.find(
-                0,
-                format!("{lines} lines, at most {LINES_MAX}: give a part a room of its own"),
-            );
+            self.find(0, format!("{lines} lines, at most {LINES_MAX}: split it"));
         }
     }
 
@@ -276,6 +277,27 @@ impl Check<'_> {
         for (text, instead) in BANNED_OUTSIDE {
             let what = format!("{text} outside the seam: {instead}");
             self.find_lines(&code, |line| starts_word(line, text), &what);
+        }
+    }
+
+    fn takes_locks_from_the_seam(&mut self) {
+        let in_node = ["chronik-log", "chronik-raft", "chronik-server"];
+        let is_in_node = in_node.contains(&self.file.crate_name().unwrap_or_default());
+        if !is_in_node || self.file.is_test() || self.file.path.ends_with(LOCK_WITHOUT_STATE) {
+            return;
+        }
+        let code = product_code(&self.file.text);
+        for (at, _) in code.match_indices("std::sync::") {
+            let rest = &code[at + "std::sync::".len()..];
+            let end = if rest.starts_with('{') { '}' } else { '<' };
+            let named = rest.split([end, ';', '(']).next().unwrap_or_default();
+            if has_word(named, "Mutex") || has_word(named, "RwLock") {
+                let line = code[..at].matches('\n').count() + 1;
+                self.find(
+                    line,
+                    "use chronik_io::sync: a panic under its locks stops the node",
+                );
+            }
         }
     }
 

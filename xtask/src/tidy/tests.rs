@@ -221,3 +221,51 @@ fn pages_of_promises_name_tests_that_exist() {
     assert_eq!(findings("`kcat.roundtrip` and `kcat.roundtrip.gzip`"), 0);
     assert_eq!(findings("`kcat.nothing`"), 1);
 }
+
+#[test]
+fn a_module_of_the_server_imports_only_from_lower_layers() {
+    let partition = "crates/chronik-server/src/replica/partition.rs";
+    let code = |line: &str| format!("//! A.\n{line}\n");
+    for allowed in [
+        "use crate::peer::Peers;",
+        "use crate::{replica::manager, settings::{broker, topic},};",
+        "use super::manager;",
+        "#[cfg(test)]\nmod tests { use crate::node::Node; }",
+    ] {
+        silent(partition, &code(allowed));
+    }
+    for (upward, module) in [
+        ("use crate::broker::Broker;", "broker"),
+        ("fn f(_: crate::api::Context) {}", "api"),
+        ("use crate::{peer::{a, b}, node::Node};", "node"),
+        ("use super::super::tasks::retention;", "tasks"),
+        ("use crate::metadata::quorum;", "metadata"),
+        ("use crate::net::Frame;", "net"),
+    ] {
+        says(
+            partition,
+            &code(upward),
+            &format!("2: replica must not import {module}"),
+        );
+    }
+    says(partition, &code("use crate::Node;"), "not the crate's root");
+    says(
+        "crates/chronik-server/src/misc.rs",
+        "//! A.\n",
+        "in no layer",
+    );
+}
+
+#[test]
+fn a_node_takes_its_locks_from_the_seam() {
+    for lock in [
+        "use std::sync::{\n    Arc, Mutex,\n};",
+        "struct A(std::sync::RwLock<u8>);",
+    ] {
+        says(LOG, &format!("//! A.\n{lock}\n"), "chronik_io::sync");
+    }
+    silent(
+        LOG,
+        "//! A.\nuse std::sync::Arc;\nuse chronik_io::sync::Mutex;\n",
+    );
+}
