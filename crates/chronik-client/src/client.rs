@@ -11,11 +11,12 @@ mod log;
 mod status;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_io::Clock;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_protocol::generated::MetadataRequest;
 use chronik_protocol::generated::metadata_request::MetadataRequestTopic;
 use chronik_protocol::{ApiKey, Request, Str};
@@ -189,10 +190,7 @@ impl Client {
     }
 
     fn cache(&self) -> MutexGuard<'_, Arc<Cluster>> {
-        self.0
-            .cluster
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.cluster.lock()
     }
 
     /// The next look-up of this topic asks the cluster.

@@ -13,10 +13,11 @@ mod versions;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{net, task};
 use chronik_protocol::{ApiKey, Limits, Request, Rope, Str, decode_response, encode_request};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -266,7 +267,7 @@ fn decode<R: Request>(addr: &str, version: i16, frame: &Bytes) -> Result<R::Resp
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Gives the request an id and a place in the queue, both at once.

@@ -4,9 +4,10 @@
 //! A pool belongs to one kind of traffic, so that nothing waits behind a long poll.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use crate::{ClientError, Connection, ConnectionOptions};
+use chronik_io::sync::Mutex;
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
@@ -27,7 +28,7 @@ impl Pool {
     /// A connection that was open a moment ago.
     pub(crate) async fn get(&self, addr: &str) -> Result<Connection, ClientError> {
         let slot = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = self.slots.lock();
             Arc::clone(slots.entry(addr.to_owned()).or_default())
         };
         let mut slot = slot.lock().await;

@@ -16,11 +16,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_io::sync::Mutex;
 use chronik_io::task;
 use chronik_protocol::{Codec, RecordHeader};
 use chronik_types::{Offset, PartitionId, Timestamp};
@@ -258,7 +259,7 @@ impl Producer {
             done,
             permit,
         };
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         let lane = lanes
             .entry((topic.to_owned(), partition))
             .or_insert_with(|| self.open_lane(topic, partition));
@@ -305,7 +306,7 @@ impl Producer {
 
     fn remember(&self, topic: &str, known: &Topic) {
         let count = i32::try_from(known.partitions.len()).unwrap_or(i32::MAX);
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.lock();
         topics.entry(topic.to_owned()).or_insert_with(|| Known {
             count,
             rotation: Rotation::default(),
@@ -319,7 +320,7 @@ impl Producer {
         record: &ProducerRecord,
         cost: u32,
     ) -> Option<Result<PartitionId, ClientError>> {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.lock();
         let known = topics.get_mut(topic)?;
         Some(match (partition, &record.key) {
             (Some(partition), _) if (0..known.count).contains(&partition.get()) => Ok(partition),

@@ -78,4 +78,7 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// The shell no longer coordinates: gives the answers to everybody who waits.
     #[must_use = "somebody waits for the answers"]
     fn unload(self) -> Vec<Answer<Self::Reply>>;
+
+    /// Panics if an invariant of the state is broken. May read all of the state.
+    fn check_invariants(&self);
 }

@@ -295,6 +295,29 @@ impl CoordinatorShard for GroupShard {
         }
     }
 
+    fn check_invariants(&self) {
+        let held: usize = self
+            .groups
+            .values()
+            .map(|group| group.check_invariants(&self.shared))
+            .sum();
+        assert_eq!(held, self.shared.held_bytes, "bytes held");
+        let weight: usize = self.groups.values().map(Group::weight).sum();
+        assert_eq!(
+            weight,
+            self.shared.charge.bytes(),
+            "bytes charged to the budget"
+        );
+        let offsets: usize = self.groups.values().map(|group| group.offsets.len()).sum();
+        assert_eq!(offsets, self.offsets, "committed offsets");
+        assert!(self.shared.answers.is_empty(), "a response was not taken");
+        assert!(self.shared.records.is_empty(), "a record was not taken");
+        for (group, member) in self.shared.parked.values() {
+            let view = self.groups.get(group);
+            assert!(view.is_some(), "{member} waits in {group}, which is gone");
+        }
+    }
+
     fn may_stay_warm(&self) -> bool {
         self.shared.settings.room.is_half_free()
     }
@@ -377,26 +400,6 @@ impl GroupShard {
     pub fn events(&self, group: &str) -> impl Iterator<Item = &GroupEvent> {
         let group = self.groups.get(group);
         group.into_iter().flat_map(Group::events)
-    }
-
-    /// Panics if something that is always true is not.
-    pub fn check_invariants(&self) {
-        let held: usize = self
-            .groups
-            .values()
-            .map(|group| group.check_invariants(&self.shared))
-            .sum();
-        assert_eq!(held, self.shared.held_bytes, "bytes held");
-        let weight: usize = self.groups.values().map(Group::weight).sum();
-        assert_eq!(weight, self.shared.charge.bytes(), "charged to the room");
-        let offsets: usize = self.groups.values().map(|group| group.offsets.len()).sum();
-        assert_eq!(offsets, self.offsets, "committed offsets");
-        assert!(self.shared.answers.is_empty(), "an answer that nobody took");
-        assert!(self.shared.records.is_empty(), "a record that nobody took");
-        for (group, member) in self.shared.parked.values() {
-            let view = self.groups.get(group);
-            assert!(view.is_some(), "{member} waits in {group}, which is gone");
-        }
     }
 
     /// What this call has gathered.

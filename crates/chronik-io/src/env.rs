@@ -3,15 +3,16 @@
 //! Absent: sockets ([`crate::net`]) and tasks ([`crate::task`]), which belong to the runtime the
 //! node runs on and not to a value it holds.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chronik_types::{Instant, Timestamp, Uuid};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::fs::Disk;
+use crate::fs::{Disk, RealDisk};
+use crate::sync::Mutex;
 
 /// The world of one node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -24,6 +25,22 @@ pub struct Env {
     pub rng: Rng,
     /// How it ends itself.
     pub exit: Exit,
+}
+
+impl Env {
+    /// The real machine, for the one node of this process. From now on a panic stops the process
+    /// with [`ExitCode::Internal`], as [`crate::panic`] describes.
+    #[must_use]
+    pub fn process() -> Self {
+        let exit = Exit::process();
+        crate::panic::install(exit.clone());
+        Self {
+            disk: Arc::new(RealDisk::new()),
+            clock: Clock::real(),
+            rng: Rng::from_entropy(),
+            exit,
+        }
+    }
 }
 
 /// Monotonic and wall-clock time. Virtual in simulation.
@@ -107,10 +124,7 @@ impl Rng {
     /// 64 random bits.
     #[must_use]
     pub fn next_u64(&self) -> u64 {
-        self.0
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .random()
+        self.0.lock().random()
     }
 
     /// A number of `0..bound`; `bound` is at least 1.
@@ -150,7 +164,7 @@ pub enum ExitCode {
     Address = 4,
     /// A write or sync of journal, log or metadata log failed.
     Storage = 5,
-    /// A task that owns state ended.
+    /// An invariant is broken: a panic under a lock, or in a task that owns state.
     Internal = 6,
     /// Another process has this node's place in the cluster, or the node was removed from it.
     Replaced = 7,
@@ -173,10 +187,13 @@ impl std::fmt::Debug for Exit {
 
 impl Exit {
     /// Logs the reason and ends the process.
-    #[must_use]
-    pub fn process() -> Self {
+    fn process() -> Self {
         Self(Arc::new(|code, reason| {
-            tracing::error!(event = "ending", exit_code = code as u8, "ending: {reason}");
+            tracing::error!(
+                event = "ending",
+                exit_code = code as u8,
+                "exiting: {reason}"
+            );
             std::process::exit(i32::from(code as u8));
         }))
     }
@@ -276,7 +293,7 @@ mod tests {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let into = Arc::clone(&asked);
         let exit = Exit::with(move |code, reason| {
-            into.lock().unwrap().push((code, reason.to_owned()));
+            into.lock().push((code, reason.to_owned()));
         });
         let fatal = exit.fatal(ExitCode::Storage, "sync failed");
         assert!(
@@ -285,7 +302,7 @@ mod tests {
                 .is_err()
         );
         assert_eq!(
-            *asked.lock().unwrap(),
+            *asked.lock(),
             [(ExitCode::Storage, "sync failed".to_owned())]
         );
     }

@@ -9,6 +9,8 @@ pub mod env;
 pub mod fs;
 mod machine;
 pub mod net;
+pub mod panic;
+pub mod sync;
 pub mod task;
 
 pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng};

@@ -1,4 +1,4 @@
-//! Spawning. One helper for each kind of task, so that a panic is never silent.
+//! Spawning. One helper for each kind of task, so that a panic is never silent: see [`crate::panic`].
 //!
 //! The task that is spawned is the one the handle aborts: nothing runs on behind it.
 //! Absent: no cancellation tokens, no tracking of who is still running.
@@ -12,6 +12,7 @@ use std::task::Poll;
 use tokio::task::JoinHandle;
 
 use crate::env::{Exit, ExitCode};
+use crate::panic;
 
 type Panic = Box<dyn Any + Send>;
 
@@ -25,28 +26,39 @@ pub fn spawn_owner(
     let exit = exit.clone();
     tokio::spawn(async move {
         if let Err(panic) = catch_panic(task).await {
-            let reason = format!("task {name} panicked: {}", message(&panic));
+            let reason = format!("task {name} panicked: {}", panic::message(&*panic));
             exit.request(ExitCode::Internal, &reason);
         }
     })
 }
 
-/// Spawns a task whose panic costs only itself; `on_panic` counts it.
+/// Spawns a task whose panic ends only that task, unless it holds a lock; `on_panic` counts it.
 pub fn spawn_isolated(
     task: impl Future<Output = ()> + Send + 'static,
     on_panic: impl FnOnce() + Send + 'static,
 ) -> JoinHandle<()> {
+    let task = isolated(task);
     tokio::spawn(async move {
-        if catch_panic(task).await.is_err() {
+        if task.await.is_none() {
             on_panic();
         }
     })
+}
+
+/// Runs `work` so that its panic ends only that work, unless it holds a lock. `None` after a panic.
+pub fn isolated<T>(work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+    // Boxed, or each future that wraps it would reserve space for a copy of it.
+    let mut work = Box::pin(work);
+    let work = poll_fn(move |cx| panic::with_isolation(true, || work.as_mut().poll(cx)));
+    async { catch_panic(work).await.ok() }
 }
 
 /// Runs `work` where it may block: a thread of the pool, or in simulation right here.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(not(feature = "sim"))]
     {
+        let is_isolated = panic::is_isolated();
+        let work = move || panic::with_isolation(is_isolated, work);
         match tokio::task::spawn_blocking(work).await {
             Ok(value) => value,
             Err(error) => match error.try_into_panic() {
@@ -73,14 +85,6 @@ async fn catch_panic<T>(task: impl Future<Output = T>) -> Result<T, Panic> {
         },
     )
     .await
-}
-
-fn message(panic: &Panic) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message")
 }
 
 #[cfg(test)]

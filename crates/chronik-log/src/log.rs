@@ -24,10 +24,11 @@ mod time;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use chronik_io::fs::File;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
     Durability, LeaderEpoch, Offset, PartitionId, TopicId, TopicName, TopicPartition,
 };
@@ -239,7 +240,7 @@ impl PartitionLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Which partition it is of.

@@ -20,10 +20,11 @@ mod remover;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use chronik_io::Env;
+use chronik_io::sync::Mutex;
 use chronik_io::task::spawn_owner;
 use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
 use tokio::task::JoinHandle;
@@ -34,7 +35,7 @@ use crate::journal::record::LogId;
 use crate::journal::scan::JournalHole;
 use crate::journal::writer::Writer;
 use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, dir_name_of};
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 use crate::stats::LogStats;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use cleaner::Pace;
@@ -191,7 +192,7 @@ impl LogManager {
         class: Durability,
         config: LogConfig,
     ) -> Result<Arc<PartitionLog>, LogError> {
-        let mut logs = lock(&self.logs);
+        let mut logs = self.logs.lock();
         let id = LogId {
             topic_id: key.topic_id,
             partition: key.partition,
@@ -224,7 +225,8 @@ impl LogManager {
     /// The log of a partition.
     #[must_use]
     pub fn get(&self, topic_id: TopicId, partition: PartitionId) -> Option<Arc<PartitionLog>> {
-        lock(&self.logs)
+        self.logs
+            .lock()
             .by_id
             .get(&LogId {
                 topic_id,
@@ -236,7 +238,7 @@ impl LogManager {
     /// All logs, those that are offline included.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<PartitionLog>> {
-        lock(&self.logs).by_id.values().cloned().collect()
+        self.logs.lock().by_id.values().cloned().collect()
     }
 
     /// Deletes a partition's log. It refuses appends and reads at once, and its name may be taken
@@ -271,7 +273,7 @@ impl LogManager {
     /// Deletes a log that is out of use.
     async fn forget(&self, log: &Arc<PartitionLog>) -> Result<(), LogError> {
         let done = {
-            let mut logs = lock(&self.logs);
+            let mut logs = self.logs.lock();
             self.shared.start_renaming(log.dir_name());
             let done = log.begin_delete()?;
             logs.by_id.remove(&log.id());
@@ -345,7 +347,7 @@ impl LogManager {
     ) -> Result<(), LogError> {
         self.tasks.stop_cleaning.send_replace(true);
         for task in [&self.tasks.cleaner, &self.tasks.remover] {
-            let task = lock(task).take();
+            let task = task.lock().take();
             if let Some(task) = task {
                 let _ = task.await;
             }
@@ -354,13 +356,13 @@ impl LogManager {
         self.shared.is_closing.store(true, Ordering::Relaxed);
         housekeeper::checkpoint_detached(&self.shared, true).await?;
         self.tasks.closing.send_replace(true);
-        let housekeeper = lock(&self.tasks.housekeeper).take();
+        let housekeeper = self.tasks.housekeeper.lock().take();
         if let Some(task) = housekeeper {
             // A panic has ended the process already.
             let _ = task.await;
         }
         self.shared.queue.close();
-        let writer = lock(&self.tasks.writer).take();
+        let writer = self.tasks.writer.lock().take();
         if let Some(task) = writer {
             let _ = task.await;
         }

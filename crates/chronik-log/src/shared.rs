@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use chronik_io::Env;
+use chronik_io::sync::Mutex;
 use chronik_types::Offset;
 use tokio::sync::{Notify, watch};
 
@@ -103,11 +104,11 @@ impl Shared {
     }
 
     pub(crate) fn set_listener(&self, listener: Weak<dyn DurableListener>) {
-        *lock(&self.listener) = Some(listener);
+        *self.listener.lock() = Some(listener);
     }
 
     pub(crate) fn tell_listener(&self, advanced: &[(Arc<PartitionLog>, Offset)]) {
-        let listener = lock(&self.listener).as_ref().and_then(Weak::upgrade);
+        let listener = self.listener.lock().as_ref().and_then(Weak::upgrade);
         if let Some(listener) = listener {
             listener.on_durable(advanced);
         }
@@ -136,12 +137,12 @@ impl Shared {
     }
 
     pub(crate) fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
-        *lock(&self.stable_offsets) = Some(stable_offsets);
+        *self.stable_offsets.lock() = Some(stable_offsets);
     }
 
     /// Up to where a log may be compacted (exclusive); `None` if that is not known now.
     pub(crate) fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
-        let source = lock(&self.stable_offsets).clone();
+        let source = self.stable_offsets.lock().clone();
         match source {
             Some(source) => source.upgrade()?.stable_end(log),
             None => Some(log.offsets().durable_end),
@@ -151,14 +152,14 @@ impl Shared {
     /// A segment of a compacted log was closed, or its settings changed.
     pub(crate) fn consider_cleaning(&self, log: &Arc<PartitionLog>) {
         if self.options.cleaner_enable {
-            lock(&self.to_clean).insert(log.id(), Arc::downgrade(log));
+            self.to_clean.lock().insert(log.id(), Arc::downgrade(log));
             self.cleaning.notify_one();
         }
     }
 
     /// Takes the logs to consider.
     pub(crate) fn take_to_clean(&self) -> Vec<Arc<PartitionLog>> {
-        let taken = std::mem::take(&mut *lock(&self.to_clean));
+        let taken = std::mem::take(&mut *self.to_clean.lock());
         taken
             .into_values()
             .filter_map(|log| log.upgrade())
@@ -167,7 +168,7 @@ impl Shared {
 
     /// Puts logs back that are to be considered again, without waking anybody.
     pub(crate) fn put_to_clean<'a>(&self, logs: impl Iterator<Item = &'a Arc<PartitionLog>>) {
-        let mut to_clean = lock(&self.to_clean);
+        let mut to_clean = self.to_clean.lock();
         for log in logs {
             to_clean
                 .entry(log.id())
@@ -177,11 +178,12 @@ impl Shared {
 
     /// Notes that a log has work for a checkpoint.
     pub(crate) fn add_dirty(&self, log: &Arc<PartitionLog>) {
-        lock(&self.dirty).insert(log.id(), Arc::downgrade(log));
+        self.dirty.lock().insert(log.id(), Arc::downgrade(log));
     }
 
     pub(crate) fn dirty(&self) -> Vec<Arc<PartitionLog>> {
-        lock(&self.dirty)
+        self.dirty
+            .lock()
             .values()
             .filter_map(Weak::upgrade)
             .collect()
@@ -189,7 +191,7 @@ impl Shared {
 
     /// Forgets a log if it is this very one.
     pub(crate) fn remove_dirty(&self, log: &Arc<PartitionLog>) {
-        let mut dirty = lock(&self.dirty);
+        let mut dirty = self.dirty.lock();
         if dirty
             .get(&log.id())
             .is_some_and(|known| known.as_ptr() == Arc::as_ptr(log))
@@ -247,7 +249,7 @@ impl Shared {
     }
 
     fn directory_renamed(&self, dir_name: &str) {
-        let mut renaming = lock(&self.renaming);
+        let mut renaming = self.renaming.lock();
         let Some((under_way, _)) = renaming.get_mut(dir_name) else {
             return;
         };
@@ -264,14 +266,15 @@ impl Shared {
     /// A partition is being deleted: until its directory is renamed, a log of the same name may
     /// not be written to.
     pub(crate) fn start_renaming(&self, dir_name: &str) {
-        lock(&self.renaming)
+        self.renaming
+            .lock()
             .entry(dir_name.to_owned())
             .or_insert((0, None))
             .0 += 1;
     }
 
     pub(crate) fn wait_if_renaming(&self, log: &Arc<PartitionLog>) {
-        if let Some((_, waiting)) = lock(&self.renaming).get_mut(log.dir_name()) {
+        if let Some((_, waiting)) = self.renaming.lock().get_mut(log.dir_name()) {
             log.wait_for_directory();
             *waiting = Some(Arc::clone(log));
         }
@@ -282,21 +285,21 @@ impl Shared {
     }
 
     pub(crate) fn add_deletion(&self, deletion: Deletion) {
-        lock(&self.deletions).push(deletion);
+        self.deletions.lock().push(deletion);
         self.removing.notify_one();
     }
 
     pub(crate) fn take_deletions(&self) -> Vec<Deletion> {
-        std::mem::take(&mut *lock(&self.deletions))
+        std::mem::take(&mut *self.deletions.lock())
     }
 
     /// Notes partition directories whose old name is durably gone.
     pub(crate) fn add_gone(&self, dir_names: Vec<String>) {
-        lock(&self.gone).extend(dir_names);
+        self.gone.lock().extend(dir_names);
     }
 
     pub(crate) fn take_gone(&self) -> Vec<String> {
-        std::mem::take(&mut *lock(&self.gone))
+        std::mem::take(&mut *self.gone.lock())
     }
 
     /// Counts journaled bytes; true once they ask for a checkpoint.
@@ -386,7 +389,7 @@ struct FilesInner {
 
 impl Files {
     pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let slots = free.iter().map(|file| file.slot).chain([current.1.slot]);
         inner.next_slot = slots.max().map_or(1, |slot| slot + 1);
         inner.live.push_back(current);
@@ -395,7 +398,7 @@ impl Files {
 
     /// Whether a checkpoint should free a file: the journal is used and has no other.
     pub(crate) fn wants_free(&self) -> bool {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         inner.in_use && inner.free.is_empty()
     }
 
@@ -404,14 +407,14 @@ impl Files {
         /// A start's own records fit below.
         const AT_REST_BYTES: u64 = 256 << 10;
         let is_used = at > AT_REST_BYTES || at * 2 > file_bytes;
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let begins = is_used && !inner.in_use;
         inner.in_use |= is_used;
         begins
     }
 
     pub(crate) fn has_free(&self) -> bool {
-        !lock(&self.inner).free.is_empty()
+        !self.inner.lock().free.is_empty()
     }
 
     /// Waits until a file was freed.
@@ -428,7 +431,7 @@ impl Files {
         force: bool,
     ) -> Result<Option<JournalFile>, FileError> {
         let unfit = {
-            let mut inner = lock(&self.inner);
+            let mut inner = self.inner.lock();
             if let Some(at) = inner.free.iter().position(|file| file.bytes >= needed) {
                 return Ok(inner.free.remove(at));
             }
@@ -453,14 +456,14 @@ impl Files {
 
     /// Adds the file the writer goes on in; returns the oldest sequence still needed.
     pub(crate) fn push_live(&self, sequence: u64, file: JournalFile) -> u64 {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner.live.push_back((sequence, file));
         inner.live.front().map_or(sequence, |oldest| oldest.0)
     }
 
     /// The sequence of the file being written.
     pub(crate) fn current_sequence(&self) -> u64 {
-        lock(&self.inner).live.back().map_or(0, |current| current.0)
+        self.inner.lock().live.back().map_or(0, |current| current.0)
     }
 
     /// Frees the files with sequences below `needed_from`, never the one being written, and says
@@ -481,14 +484,14 @@ impl Files {
             }
             // Only then may the writer have it: its own header must not meet this write.
             file.erase_header().await?;
-            lock(&self.inner).free.push_back(file);
+            self.inner.lock().free.push_back(file);
             self.freed.notify_one();
         }
         Ok(count)
     }
 
     fn take_covered(&self, needed_from: u64) -> Option<JournalFile> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let covered = inner.live.len() > 1 && inner.live[0].0 < needed_from;
         covered.then(|| inner.live.pop_front().map(|live| live.1))?
     }
@@ -496,7 +499,7 @@ impl Files {
     /// Makes one more file if none is free and there may be more.
     pub(crate) async fn prepare_ahead(&self, shared: &Shared) -> Result<(), FileError> {
         let wanted = {
-            let inner = lock(&self.inner);
+            let inner = self.inner.lock();
             // A node at rest needs none, and its start should not wait for one being filled.
             inner.in_use
                 && inner.free.is_empty()
@@ -506,7 +509,7 @@ impl Files {
             let file = self
                 .prepare(shared, shared.options.journal_file_bytes)
                 .await?;
-            lock(&self.inner).free.push_back(file);
+            self.inner.lock().free.push_back(file);
             self.freed.notify_one();
         }
         Ok(())
@@ -514,7 +517,7 @@ impl Files {
 
     async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<JournalFile, FileError> {
         let slot = {
-            let mut inner = lock(&self.inner);
+            let mut inner = self.inner.lock();
             inner.next_slot += 1;
             inner.next_slot
         };
@@ -537,7 +540,7 @@ impl Files {
 
     /// Files, bytes of all of them.
     pub(crate) fn usage(&self) -> (usize, usize, u64) {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let bytes = inner.live.iter().map(|live| live.1.bytes).sum::<u64>()
             + inner.free.iter().map(|file| file.bytes).sum::<u64>();
         (inner.live.len(), inner.free.len(), bytes)
@@ -550,8 +553,4 @@ fn remove(shared: &Shared, file: &JournalFile) -> Result<(), FileError> {
         .disk
         .remove_file(&file.path)
         .map_err(|e| FileError::new("remove", &file.path, e))
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

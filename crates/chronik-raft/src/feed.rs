@@ -3,9 +3,10 @@
 //! A subscriber gets every change, in order and at its own pace: changes that it has not taken yet
 //! are merged into one, so a slow one costs one delta of memory and loses nothing (I4).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
+use chronik_io::sync::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// A step from one image to a later one.
@@ -38,7 +39,7 @@ impl MetadataFeed {
     /// from the empty image to the newest. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<MetadataUpdate> {
         loop {
-            let taken = lock(&self.pending.update).take();
+            let taken = self.pending.update.lock().take();
             if taken.is_some() {
                 return taken;
             }
@@ -47,7 +48,7 @@ impl MetadataFeed {
                 biased;
                 () = woken => {}
                 changed = self.alive.changed() => if changed.is_err() {
-                    return lock(&self.pending.update).take();
+                    return self.pending.update.lock().take();
                 }
             }
         }
@@ -87,13 +88,13 @@ impl Publisher {
 
     /// Makes `image` the newest. `delta` leads to it from the one before.
     pub(crate) fn publish(&self, image: Arc<MetadataImage>, delta: &MetadataDelta) {
-        let mut list = lock(&self.subscribers.list);
+        let mut list = self.subscribers.list.lock();
         let before = self.image.borrow().clone();
         list.retain(|subscriber| {
             let Some(pending) = subscriber.upgrade() else {
                 return false;
             };
-            let mut update = lock(&pending.update);
+            let mut update = pending.update.lock();
             match &mut *update {
                 Some(update) => {
                     update.image = image.clone();
@@ -117,7 +118,7 @@ impl Publisher {
 impl Subscribers {
     /// A new subscriber. `image` is a receiver of the same publisher.
     pub(crate) fn subscribe(&self, image: &watch::Receiver<Arc<MetadataImage>>) -> MetadataFeed {
-        let mut list = lock(&self.list);
+        let mut list = self.list.lock();
         let before = Arc::new(MetadataImage::default());
         let newest = image.borrow().clone();
         let pending = Arc::new(Pending {
@@ -134,10 +135,6 @@ impl Subscribers {
             alive: image.clone(),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

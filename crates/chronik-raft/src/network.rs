@@ -8,11 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
+use chronik_io::sync::Mutex;
 use chronik_types::ClusterId;
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::BoxStream;
@@ -126,11 +127,7 @@ impl Peer {
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, RPCError<TypeConfig>>> + Send + use<> {
         let envelope = Envelope {
-            cluster_id: *self
-                .network
-                .cluster_id
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
+            cluster_id: *self.network.cluster_id.lock(),
             from: self.network.me,
             to: self.to,
         };
@@ -188,11 +185,7 @@ impl Peer {
 
     fn acknowledge(&self, vote: Vote, upto: Option<LogId>, committed: Option<LogId>) {
         let Some(upto) = upto else { return };
-        let mut acknowledged = self
-            .network
-            .acknowledged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut acknowledged = self.network.acknowledged.lock();
         let known = acknowledged.entry(self.to).or_default();
         known.committed = known.committed.max(committed.min(Some(upto)));
         let before = known.last(Some(vote)).unwrap_or(upto);
@@ -201,7 +194,6 @@ impl Peer {
 
     fn acknowledged(&self, leader: Option<Vote>) -> Option<LogId> {
         let acknowledged = self.network.acknowledged.lock();
-        let acknowledged = acknowledged.unwrap_or_else(PoisonError::into_inner);
         acknowledged.get(&self.to)?.last(leader)
     }
 
@@ -417,7 +409,7 @@ mod tests {
             kind: RpcKind,
             _message: Bytes,
         ) -> TransportFuture {
-            self.0.lock().expect("nobody panics").push(kind);
+            self.0.lock().push(kind);
             let gone = TransportError::Interrupted("gone".to_owned());
             Box::pin(std::future::ready(Err(gone)))
         }
@@ -441,10 +433,10 @@ mod tests {
         assert!(peer.check_lacking(leader, entry(7)).await.is_ok());
         // Another leader may undo what was not committed.
         assert!(peer.check_lacking(later, entry(6)).await.is_ok());
-        assert!(ear.0.lock().unwrap().is_empty());
+        assert!(ear.0.lock().is_empty());
         assert!(peer.check_last(entry(4)).await.is_err());
         assert!(peer.check_lacking(later, entry(5)).await.is_err());
         assert!(peer.check_lacking(leader, entry(6)).await.is_err());
-        assert_eq!(*ear.0.lock().unwrap(), [RpcKind::Forgotten; 3]);
+        assert_eq!(*ear.0.lock(), [RpcKind::Forgotten; 3]);
     }
 }

@@ -19,12 +19,13 @@ mod watcher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{MetadataEntry, MetadataImage};
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, ExitCode, MOVE_ASIDE, task};
 use chronik_types::{ClusterId, Instant, LogIndex};
 use openraft::async_runtime::WatchReceiver as _;
@@ -385,21 +386,13 @@ impl RaftNode {
 
     /// From now on messages of another cluster are refused.
     pub fn set_cluster_id(&self, cluster_id: ClusterId) {
-        *self
-            .inner
-            .cluster_id
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner) = Some(cluster_id);
+        *self.inner.cluster_id.lock() = Some(cluster_id);
     }
 
     /// Answers a message of another member. Appends of one connection must be polled in the order
     /// in which they came.
     pub async fn handle_rpc(&self, kind: RpcKind, message: Bytes) -> Result<Bytes, RpcError> {
-        let cluster_id = *self
-            .inner
-            .cluster_id
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let cluster_id = *self.inner.cluster_id.lock();
         let (from, body) = Envelope::open(&message, &self.inner.member, cluster_id)?;
         tracing::trace!(target: "chronik::raft", %from, ?kind, bytes = body.len());
         self.seeded(self.answer(from, kind, body)).await
@@ -475,9 +468,9 @@ impl RaftNode {
         Ok(chunks::encode_answer(Some(&response.vote)))
     }
 
-    fn assembly(&self) -> std::sync::MutexGuard<'_, Assembly> {
+    fn assembly(&self) -> MutexGuard<'_, Assembly> {
         let assembly = self.inner.assembly.lock();
-        assembly.unwrap_or_else(PoisonError::into_inner)
+        assembly
     }
 
     /// A log that ends before an entry that it once had may have forgotten a vote as well: it takes
@@ -499,9 +492,9 @@ impl RaftNode {
         exit.fatal(ExitCode::DataDirectory, &reason).await;
     }
 
-    fn contact(&self) -> std::sync::MutexGuard<'_, Contact> {
+    fn contact(&self) -> MutexGuard<'_, Contact> {
         let contact = self.inner.contact.lock();
-        contact.unwrap_or_else(PoisonError::into_inner)
+        contact
     }
 
     /// The quorum as this node sees it, for DescribeQuorum and metrics.

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use chronik_controller::{ApplyOutcome, MetadataDelta, MetadataImage};
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::LogIndex;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -27,7 +28,7 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     publisher: Publisher,
     snapshots: SnapshotStore,
-    snapshot: Arc<std::sync::Mutex<Option<(SnapshotMeta, SnapshotBytes)>>>,
+    snapshot: Arc<Mutex<Option<(SnapshotMeta, SnapshotBytes)>>>,
 }
 
 impl StateMachine {
@@ -55,10 +56,8 @@ impl StateMachine {
         &self.publisher
     }
 
-    fn newest(&self) -> std::sync::MutexGuard<'_, Option<(SnapshotMeta, SnapshotBytes)>> {
-        self.snapshot
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn newest(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotBytes)>> {
+        self.snapshot.lock()
     }
 
     fn take_over(&mut self, meta: &SnapshotMeta, bytes: &SnapshotBytes) -> io::Result<()> {
@@ -165,7 +164,7 @@ pub(crate) struct SnapshotBuilder {
     meta: SnapshotMeta,
     image: Arc<MetadataImage>,
     snapshots: SnapshotStore,
-    newest: Arc<std::sync::Mutex<Option<(SnapshotMeta, SnapshotBytes)>>>,
+    newest: Arc<Mutex<Option<(SnapshotMeta, SnapshotBytes)>>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -174,10 +173,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<MetadataSnapshot> {
         let bytes = self.image.encode();
         self.snapshots.save(&self.meta, &bytes).await?;
-        let mut newest = self
-            .newest
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         // One from the leader may have come meanwhile, and the log before it is gone.
         let is_newest = newest
             .as_ref()

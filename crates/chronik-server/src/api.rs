@@ -40,8 +40,9 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use chronik_io::sync::Mutex;
 use chronik_log::FileRegion;
 use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
@@ -190,14 +191,14 @@ pub(crate) struct RequestMemory(Mutex<Option<Reservation>>);
 
 impl RequestMemory {
     fn shrink_to(&self, bytes: usize) {
-        if let Some(reservation) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(reservation) = &mut *self.0.lock() {
             reservation.shrink_to(bytes);
         }
     }
 
     /// Takes the reservation over.
     pub(crate) fn take(&self) -> Option<Reservation> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

@@ -20,11 +20,12 @@ mod tests;
 mod warm;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::partition_of;
+use chronik_io::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use chronik_io::{Env, task};
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
@@ -166,12 +167,12 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         sent.map_err(|_| ErrorCode::NotCoordinator)
     }
 
-    fn lock_read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<PartitionId, Arc<Shard<S>>>> {
-        self.shards.read().unwrap_or_else(PoisonError::into_inner)
+    fn lock_read(&self) -> RwLockReadGuard<'_, BTreeMap<PartitionId, Arc<Shard<S>>>> {
+        self.shards.read()
     }
 
-    fn lock_warm(&self) -> std::sync::MutexGuard<'_, BTreeMap<PartitionId, Warm<S>>> {
-        self.warm.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_warm(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Warm<S>>> {
+        self.warm.lock()
     }
 
     /// Carries out what changed, after the partitions themselves have. Called in the order of the
@@ -186,10 +187,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
                 continue;
             }
             if change.deleted {
-                self.shards
-                    .write()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .retain(|_, shard| shard.topic != *id);
+                self.shards.write().retain(|_, shard| shard.topic != *id);
                 self.lock_warm().retain(|_, warm| !warm.follows(*id));
             }
             for partition in &change.partitions {
@@ -208,7 +206,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         let held = self.replicas.get(topic, partition);
         // What an earlier life led is not led yet.
         let since = held.as_ref().ok().and_then(|held| held.led_since());
-        let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = self.shards.write();
         let served = shards
             .get(&partition)
             .map(|shard| (shard.topic, shard.since));

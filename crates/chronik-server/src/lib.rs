@@ -27,3 +27,4 @@ pub use resources::data_dir::{DISK_FORMAT, DataDirError};
 pub use settings::Voter;
 pub use telemetry::health::{Health, Stage};
 pub use telemetry::log_levels::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER};
+pub use telemetry::logger_aliases::with_logger_aliases;

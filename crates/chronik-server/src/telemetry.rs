@@ -4,6 +4,9 @@
 
 pub(crate) mod health;
 pub(crate) mod log_levels;
+pub(crate) mod log_metrics;
 pub(crate) mod log_once;
+pub(crate) mod logger_aliases;
 pub(crate) mod metrics;
+pub(crate) mod scrape;
 pub(crate) mod topic_metrics;

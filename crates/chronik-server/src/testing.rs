@@ -21,6 +21,7 @@ use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
 use crate::settings::NodeConfig;
 use crate::settings::topic::{ProduceConfig, TimestampBounds};
+use crate::telemetry::scrape::Scrape;
 
 /// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.
 pub(crate) fn two_brokers() -> MetadataImage {
@@ -129,4 +130,11 @@ pub(crate) async fn replica_manager_with(
         Fetchers::new(env.clone(), Arc::new(peers)),
         Uuid::ZERO,
     )
+}
+
+/// The page of `/metrics` with what `add` puts there.
+pub(crate) fn scraped(add: impl FnOnce(&mut Scrape)) -> String {
+    let mut scrape = Scrape::default();
+    add(&mut scrape);
+    scrape.encode()
 }

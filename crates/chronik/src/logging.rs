@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
-use chronik_server::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER};
+use chronik_io::sync::Mutex;
+use chronik_server::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER, with_logger_aliases};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -20,11 +20,13 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     } else {
         format!("{level},openraft=error")
     };
-    let filter = EnvFilter::try_new(&directives)
+    let filter = EnvFilter::try_new(with_logger_aliases(&directives))
         .map_err(|error| format!("chronik.log.level: {level:?} is no level or filter: {error}"))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_timer(UtcMillis)
+        // Reporting a failed write to standard error would itself panic, and stop the node.
+        .log_internal_errors(false)
         .with_writer(io::stderr);
     let reload: Reload = if format == "json" {
         let builder = builder.json().flatten_event(true).with_filter_reloading();
@@ -59,14 +61,14 @@ pub(crate) struct Levels {
 
 impl LogLevels for Levels {
     fn levels(&self) -> Vec<(String, LogLevel)> {
-        let changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = self.changed.lock();
         let mut levels = at_start(&self.directives);
         levels.extend(changed.iter().map(|(name, level)| (name.clone(), *level)));
         levels.into_iter().collect()
     }
 
     fn change(&self, changes: &[(String, Option<LogLevel>)]) {
-        let mut changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = self.changed.lock();
         for (logger, level) in changes {
             match level {
                 Some(level) => changed.insert(logger.clone(), *level),
@@ -75,7 +77,7 @@ impl LogLevels for Levels {
         }
         let text = with_changes(&self.directives, &changed);
         drop(changed);
-        let done = EnvFilter::try_new(text)
+        let done = EnvFilter::try_new(with_logger_aliases(&text))
             .map_err(|error| error.to_string())
             .and_then(|filter| (self.reload)(filter));
         match done {

@@ -8,8 +8,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar};
 
+use crate::sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::IoFuture;
@@ -134,7 +135,7 @@ impl std::fmt::Debug for Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The life of one thread.
@@ -157,10 +158,7 @@ impl Shared {
                 return;
             } else {
                 state.idle += 1;
-                state = self
-                    .work
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
+                state = state.wait(&self.work);
                 state.idle -= 1;
             }
         }

@@ -18,8 +18,8 @@ mod tree;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +32,7 @@ use self::file::SimFile;
 use self::tree::{Inode, InodeId, Node, Tree};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 use crate::Rng;
+use crate::sync::{Mutex, MutexGuard};
 
 /// The name of the file in a directory that carries the directory's lock.
 const LOCK_FILE: &str = ".lock";
@@ -420,7 +421,7 @@ impl Disk for SimDisk {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Counts an operation whose effect is in memory; an error if the disk stops at it.

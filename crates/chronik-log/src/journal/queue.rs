@@ -4,9 +4,10 @@
 //! order of their operation numbers. Lock order: partition, then queue. Absent: any limit that
 //! refuses. Callers wait for room ([`Queue::has_room`]) before they take bytes from a client.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_io::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::record::Record;
@@ -71,7 +72,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Queues an entry. Returns false, dropping it, once the queue is closed.

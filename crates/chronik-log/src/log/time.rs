@@ -4,10 +4,10 @@
 //! counts if the log is still what it was when the search began, else the search begins anew.
 
 use std::ops::Range;
-use std::sync::MutexGuard;
 
 use bytes::Bytes;
 use chronik_io::fs::Disk;
+use chronik_io::sync::MutexGuard;
 use chronik_protocol::{Record, RecordIter};
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 

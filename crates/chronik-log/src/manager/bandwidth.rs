@@ -1,11 +1,8 @@
 //! What the upkeep of logs (compaction, deletion) may do to the disk per second, so that clients
 //! hardly notice it.
 
-use std::sync::Mutex;
-
+use chronik_io::sync::Mutex;
 use chronik_types::Instant;
-
-use crate::shared::lock;
 
 /// A rate, and what was spent of it.
 #[derive(Debug)]
@@ -30,7 +27,7 @@ impl Bandwidth {
     /// Another rate from now on. What was spent at the one before is forgotten: at a very low one
     /// it would be waited for long after it was raised.
     pub(crate) fn set_rate(&self, bytes_per_second: Option<u64>) {
-        let mut spending = lock(&self.0);
+        let mut spending = self.0.lock();
         if spending.bytes_per_second != bytes_per_second {
             *spending = Spending {
                 bytes_per_second,
@@ -41,7 +38,7 @@ impl Bandwidth {
 
     /// Counts bytes; whoever spent them goes on at the time returned.
     pub(crate) fn spend(&self, now: Instant, bytes: u64) -> Instant {
-        let mut spending = lock(&self.0);
+        let mut spending = self.0.lock();
         let Some(rate) = spending.bytes_per_second else {
             return now;
         };

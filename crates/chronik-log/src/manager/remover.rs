@@ -143,7 +143,7 @@ mod tests {
     async fn a_large_file_is_cut_in_steps_that_keep_to_the_bandwidth() {
         let disk = SimDisk::new();
         let env = Env {
-            disk: disk.broker_epoch(),
+            disk: disk.incarnation(),
             clock: Clock::simulated(Timestamp::from_millis(0)),
             rng: Rng::seeded(1),
             exit: Exit::with(|_, _| {}),

@@ -1,10 +1,11 @@
 //! Watches openraft: who leads, who keeps up, when a snapshot is due, and whether its core is still
 //! there.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use chronik_io::sync::Mutex;
 use chronik_io::{Clock, ExitCode, task};
 use chronik_types::Instant;
 use openraft::async_runtime::WatchReceiver as _;
@@ -90,7 +91,7 @@ fn note_contact(
     metrics: &openraft::RaftMetrics<TypeConfig>,
 ) {
     let now = clock.now();
-    let mut contact = contact.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut contact = contact.lock();
     let (Some(replication), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else {
         contact.lost_leadership();
         return;

@@ -11,11 +11,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::Rng;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::FileRegion;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchRequest};
@@ -98,8 +98,8 @@ impl FetchSessions {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<i32, Session>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Session>> {
+        self.table.lock()
     }
 
     /// Sessions open now.

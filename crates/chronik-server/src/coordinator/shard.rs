@@ -121,6 +121,7 @@ impl<S: ServedShard> ShardTask<S> {
             in_a_row: 0,
         };
         serving.shard.loaded(serving.now());
+        serving.shard.check_invariants();
         loading.send_replace(Some(LoadFacts {
             unreadable: loaded.unreadable,
             damaged: loaded.damaged,
@@ -266,6 +267,9 @@ impl<S: ServedShard> Serving<S> {
             });
         }
         self.answer(now, answers);
+        // It reads every group of the shard, so a release build does it only after loading.
+        #[cfg(debug_assertions)]
+        self.shard.check_invariants();
     }
 
     /// `Ok(None)`: there was nothing to append, or it is committed already.
@@ -299,15 +303,24 @@ impl<S: ServedShard> Serving<S> {
                     batch,
                 })
             })
-            .map(|append| append.committed)
+            .map(|append| {
+                // The state machine replays these records next, so the log must have them all.
+                let appended = append.appended;
+                let count = appended.last_offset.next().get() - appended.base_offset.get();
+                assert!(
+                    !appended.duplicate && usize::try_from(count) == Ok(records.len()),
+                    "I9: {} records were decided, but the log has {appended:?}",
+                    records.len()
+                );
+                append.committed
+            })
             .map_err(|error| failed(&error))
     }
 
     fn answer(&mut self, now: Now, answers: Vec<Answer<S::Reply>>) {
         for answer in answers {
-            let Some(respond) = self.asked.remove(&answer.ticket) else {
-                continue;
-            };
+            let respond = self.asked.remove(&answer.ticket);
+            let respond = respond.expect("a coordinator responds to each request exactly once");
             match (answer.after, self.uncommitted.back_mut()) {
                 (After::AfterAppended, Some(newest)) => {
                     let until = now.instant + COMMIT_TIMEOUT;

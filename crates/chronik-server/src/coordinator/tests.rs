@@ -80,6 +80,8 @@ impl CoordinatorShard for Counter {
         }]
     }
 
+    fn check_invariants(&self) {}
+
     fn may_stay_warm(&self) -> bool {
         true
     }

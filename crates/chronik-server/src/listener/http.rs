@@ -12,8 +12,10 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, HeaderName};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use chronik_io::task;
 use chronik_log::Progress;
 
 use tokio::task::JoinSet;
@@ -71,40 +73,44 @@ fn recovery_text(progress: &Progress) -> String {
     )
 }
 
-async fn metrics(State(pages): State<Pages>) -> (StatusCode, String) {
-    match pages.node.get() {
-        Some(node) => (StatusCode::OK, metrics::render(node).await),
-        None => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("# {}\n", pages.health.stage()),
-        ),
+async fn metrics(State(pages): State<Pages>) -> Response {
+    let Some(node) = pages.node.get() else {
+        let stage = format!("# {}\n", pages.health.stage());
+        return (StatusCode::SERVICE_UNAVAILABLE, stage).into_response();
+    };
+    page(metrics::CONTENT_TYPE, metrics::render(node)).await
+}
+
+/// Renders a page as isolated work: a panic fails this request and leaves the node running.
+async fn page(content_type: &'static str, render: impl Future<Output = String>) -> Response {
+    match task::isolated(render).await {
+        Some(page) => ([(CONTENT_TYPE, content_type)], page).into_response(),
+        None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
 /// All groups, with members, offsets and lag.
-async fn groups(State(pages): State<Pages>) -> (StatusCode, JsonHeader, String) {
+async fn groups(State(pages): State<Pages>) -> Response {
     groups_page(&pages, None).await
 }
 
 /// One group, with its events as well.
-async fn group(
-    State(pages): State<Pages>,
-    Path(group): Path<String>,
-) -> (StatusCode, JsonHeader, String) {
+async fn group(State(pages): State<Pages>, Path(group): Path<String>) -> Response {
     groups_page(&pages, Some(&group)).await
 }
 
-type JsonHeader = [(HeaderName, &'static str); 1];
-
-async fn groups_page(pages: &Pages, group: Option<&str>) -> (StatusCode, JsonHeader, String) {
-    const JSON: JsonHeader = [(CONTENT_TYPE, "application/json")];
-    match pages.node.get() {
-        Some(node) => {
-            let page = node.groups.page(&node.image(), group).await;
-            (StatusCode::OK, JSON, format!("{page}\n"))
-        }
-        None => (StatusCode::SERVICE_UNAVAILABLE, JSON, "{}\n".to_owned()),
-    }
+async fn groups_page(pages: &Pages, group: Option<&str>) -> Response {
+    const JSON: &str = "application/json";
+    let Some(node) = pages.node.get() else {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            [(CONTENT_TYPE, JSON)],
+            "{}\n",
+        )
+            .into_response();
+    };
+    let render = async { format!("{}\n", node.groups.page(&node.image(), group).await) };
+    page(JSON, render).await
 }
 
 /// Listens and serves the pages until the tasks are stopped.

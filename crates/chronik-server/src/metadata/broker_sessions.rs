@@ -11,10 +11,10 @@
 //! Absent: fencing, which is the controller's decision, and connecting to suspects.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{BrokerEpoch, Instant, NodeId};
 use tokio::sync::Notify;
 
@@ -71,7 +71,7 @@ impl BrokerSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// A broker says that it is there.

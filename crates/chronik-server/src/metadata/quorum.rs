@@ -23,6 +23,7 @@ use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, w
 use chronik_types::{LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};
+use crate::telemetry::scrape::Scrape;
 
 /// How long a leader is looked for, and waited for.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -73,33 +74,18 @@ impl ImageAge {
         self.high_watermark.saturating_sub(self.end)
     }
 
-    /// For `/metrics`, in Prometheus' form.
-    pub(crate) fn metrics(&self) -> String {
-        let mut gauges = vec![
-            (
-                "metadata_end_offset",
-                "End of the metadata log that is in place here",
-                u128::from(self.end),
-            ),
-            (
-                "metadata_behind",
-                "Committed entries of the metadata log that are not in place here",
-                u128::from(self.behind()),
-            ),
-        ];
-        // Left out until there was one.
-        gauges.extend(self.contact_ago.map(|ago| {
-            (
-                "metadata_contact_milliseconds",
-                "Time since the leader of the metadata log was heard, or answered as the leader",
-                ago.as_millis(),
-            )
-        }));
-        let text = gauges.into_iter().map(|(name, help, value)| {
-            let name = format!("chronik_{name}");
-            format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
-        });
-        text.collect()
+    /// For `/metrics`.
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let help = "End offset of the metadata log as applied on this node.";
+        scrape.gauge("metadata_end_offset", help, self.end);
+        let help = "Committed metadata log entries that this node has not applied yet.";
+        scrape.gauge("metadata_behind", help, self.behind());
+        // Absent until the first contact.
+        if let Some(ago) = self.contact_ago {
+            let help = "Time since the last contact with the controller; on the controller, with a majority.";
+            let millis = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+            scrape.gauge("metadata_contact_milliseconds", help, millis);
+        }
     }
 }
 
@@ -316,6 +302,7 @@ mod tests {
     use chronik_types::{DirectoryId, Uuid};
 
     use super::*;
+    use crate::testing::scraped;
 
     fn member(id: i32) -> Member {
         Member {
@@ -381,12 +368,14 @@ mod tests {
             contact_ago: Some(Duration::ZERO),
         };
         assert_eq!(age.to_string(), "metadata index 7");
-        assert!(age.metrics().contains("\nchronik_metadata_behind 0\n"));
+        assert!(
+            scraped(|scrape| age.add_metrics(scrape)).contains("\nchronik_metadata_behind 0\n")
+        );
         age.high_watermark = 11;
         age.contact_ago = Some(Duration::from_millis(1500));
         let text = "metadata index 7, 3 behind, its leader heard 1500 ms ago";
         assert_eq!(age.to_string(), text);
-        let metrics = age.metrics();
+        let metrics = scraped(|scrape| age.add_metrics(scrape));
         assert!(metrics.contains("\nchronik_metadata_behind 3\n"));
         assert!(metrics.contains("\nchronik_metadata_contact_milliseconds 1500\n"));
         let unborn = ImageAge {
@@ -396,6 +385,6 @@ mod tests {
         };
         let text = "metadata index none, its leader not heard yet";
         assert_eq!(unborn.to_string(), text);
-        assert!(!unborn.metrics().contains("contact"));
+        assert!(!scraped(|scrape| unborn.add_metrics(scrape)).contains("contact"));
     }
 }

@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use chronik_io::sync::Mutex;
 use chronik_raft::Member;
 use tokio::sync::oneshot;
 
@@ -46,7 +47,7 @@ impl UnauthenticatedConnections {
     /// `None` if too many come from there.
     pub(crate) fn admit(&self, from: IpAddr) -> Option<UnauthenticatedSlot> {
         let from = network(from);
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let count = all.entry(from).or_default();
         if *count >= UNAUTHENTICATED_MAX {
             return None;
@@ -61,7 +62,7 @@ impl UnauthenticatedConnections {
 
 impl Drop for UnauthenticatedSlot {
     fn drop(&mut self) {
-        let mut all = lock(&self.all.0);
+        let mut all = self.all.0.lock();
         if let Some(count) = all.get_mut(&self.from) {
             *count -= 1;
             if *count == 0 {
@@ -93,7 +94,7 @@ impl Nodes {
     /// The connection is to end when the receiver says anything.
     pub(crate) fn admit(&self, member: Member, channel: Channel) -> oneshot::Receiver<()> {
         let (place, replaced) = oneshot::channel();
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|_, places| {
             places.retain(|place| !place.is_closed());
             !places.is_empty()
@@ -105,10 +106,6 @@ impl Nodes {
         }
         replaced
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -135,7 +132,7 @@ mod tests {
             assert!(all.admit(ip(other)).is_some());
         }
         drop(admitted);
-        assert!(lock(&all.0).is_empty());
+        assert!(all.0.lock().is_empty());
     }
 
     fn member(id: i32) -> Member {

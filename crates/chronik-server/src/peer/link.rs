@@ -6,11 +6,12 @@
 //! as interrupted; nothing is sent twice here.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::net::{self, OwnedReadHalf, TcpStream};
+use chronik_io::sync::Mutex;
 use chronik_raft::TransportError;
 use chronik_types::NodeId;
 use tokio::sync::{mpsc, oneshot};
@@ -119,7 +120,7 @@ async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_ma
             biased;
             _ = &mut reading => break,
             _ = look.tick() => {
-                let oldest = lock(&pending).keys().next().copied();
+                let oldest = pending.lock().keys().next().copied();
                 if oldest.is_some() && oldest == oldest_seen {
                     break;
                 }
@@ -131,7 +132,7 @@ async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_ma
                     continue;
                 }
                 correlation = correlation.wrapping_add(1);
-                lock(&pending).insert(correlation, message.reply);
+                pending.lock().insert(correlation, message.reply);
                 let key = message.key.code();
                 let written = frame::write_request(&mut writer, key, correlation, &message.body);
                 // A peer that takes nothing must not keep the silence from being noticed.
@@ -143,19 +144,15 @@ async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_ma
     }
     reading.abort();
     // Dropped replies say that the connection broke.
-    lock(&pending).clear();
+    pending.lock().clear();
 }
 
 async fn read_answers(mut reader: OwnedReadHalf, pending: Pending) {
     while let Ok(answer) = frame::read_answer(&mut reader).await {
-        let reply = lock(&pending).remove(&answer.correlation);
+        let reply = pending.lock().remove(&answer.correlation);
         if let Some(reply) = reply {
             // Whoever asked may have given up.
             let _ = reply.send(answer.result.map_err(TransportError::Unreachable));
         }
     }
-}
-
-fn lock(pending: &Pending) -> MutexGuard<'_, BTreeMap<u32, Reply>> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
+use chronik_io::sync::{Mutex, RwLock};
 use chronik_io::{Clock, Rng};
 use chronik_raft::{
     Address, Member, RpcClass, RpcKind, Transport, TransportError, TransportFuture,
@@ -113,8 +114,7 @@ impl Peers {
             Some((broker.node, (broker.directory_id, address)))
         });
         let registered: BTreeMap<_, _> = registered.collect();
-        let addresses = self.addresses.write();
-        let mut addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.write();
         let before = std::mem::replace(&mut addresses.registered, registered.clone());
         let is_same = |node: NodeId| before.get(&node) == registered.get(&node);
         addresses.told.retain(|member, _| is_same(member.node_id));
@@ -123,14 +123,13 @@ impl Peers {
             let is = registered.get(&node).map(|(_, address)| address);
             was == Some(address) && is != was
         };
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|(node, address, _), _| !has_left(*node, address));
     }
 
     /// Where another node listens for nodes, if it has registered.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let addresses = self.addresses.read();
-        let addresses = addresses.unwrap_or_else(PoisonError::into_inner);
         let registered = addresses.registered.get(&node);
         registered.map(|(_, address)| address.clone())
     }
@@ -139,7 +138,6 @@ impl Peers {
     /// on another machine.
     pub(crate) fn address_of(&self, member: &Member) -> Option<String> {
         let addresses = self.addresses.read();
-        let addresses = addresses.unwrap_or_else(PoisonError::into_inner);
         let registered = addresses.registered.get(&member.node_id);
         let registered = registered.filter(|(directory, _)| *directory == member.directory_id);
         let told = addresses.told.get(member);
@@ -149,8 +147,7 @@ impl Peers {
 
     /// A member that nobody reaches says where it is.
     pub(crate) fn note_address(&self, member: Member, address: String) {
-        let addresses = self.addresses.write();
-        let mut addresses = addresses.unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.write();
         addresses.told.insert(member, address);
     }
 
@@ -178,14 +175,14 @@ impl Peers {
     /// Ends the connections of a class to a node: whoever waits there is told so, and the next
     /// message makes a new one.
     pub(crate) fn hang_up(&self, node: NodeId, channel: Channel) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|(other, _, of), _| (*other, *of) != (node, channel));
     }
 
     /// Ends all connections: they were made in the name of a cluster that this node has left, and are
     /// not believed any more.
     pub(crate) fn hang_up_all(&self) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.clear();
     }
 
@@ -196,7 +193,7 @@ impl Peers {
         channel: Channel,
         message: Message,
     ) -> Result<(), TransportError> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let key = (node, address.to_owned(), channel);
         let mut message = message;
         if let Some(outbox) = links.get(&key) {

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use chronik_io::Clock;
+use chronik_io::sync::Mutex;
 use chronik_types::{Instant, NodeId};
 
 /// An election takes less, where there can be one.
@@ -40,34 +40,32 @@ impl Reachability {
 
     /// Whoever listens there refuses this node; whether that is news.
     pub(super) fn refused(&self, address: &str, why: &str) -> bool {
-        let refusals = self.refusals.lock();
-        let mut refusals = refusals.unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.refusals.lock();
         let before = refusals.insert(address.to_owned(), why.to_owned());
         before.as_deref() != Some(why)
     }
 
     /// Whoever listens there is of the same cluster.
     pub(super) fn agreed(&self, address: &str) {
-        let refusals = self.refusals.lock();
-        let mut refusals = refusals.unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.refusals.lock();
         refusals.remove(address);
     }
 
     /// A connection with a node has ended.
     pub(super) fn ended(&self, node: NodeId) {
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = self.gone.lock();
         gone.insert(node, self.clock.now());
     }
 
     /// A node has proven that it is there.
     pub(super) fn begun(&self, node: NodeId) {
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = self.gone.lock();
         gone.remove(&node);
     }
 
     /// Nodes that have gone so lately that others may not have taken over from them yet.
     pub(super) fn just_gone(&self) -> BTreeSet<NodeId> {
-        let gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let gone = self.gone.lock();
         let now = self.clock.now();
         let lately = gone.iter().filter(|(_, at)| now.since(**at) < LATELY);
         lately.map(|(node, _)| *node).collect()

@@ -17,12 +17,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_io::sync::Mutex;
 use chronik_io::{Env, task};
 use chronik_log::PartitionLog;
 use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -89,7 +90,7 @@ impl HighWatermarks {
     /// leader, and must not hold on to what an unclean election has ended.
     pub(crate) fn take(&self, log: &PartitionLog) -> Offset {
         let key = (log.key().topic_id, log.key().partition);
-        let mut before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.before.lock();
         let Some((offset, epoch)) = before.remove(&key) else {
             return Offset::ZERO;
         };
@@ -130,7 +131,7 @@ impl HighWatermarks {
 
     /// What is committed now, and what earlier processes knew of partitions that say nothing yet.
     fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, Known> {
-        let before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.before.lock();
         let mut known = before.clone();
         drop(before);
         known.retain(|(topic, partition), _| replicas.logs().get(*topic, *partition).is_some());
@@ -145,7 +146,7 @@ impl HighWatermarks {
 
     /// Replaces the file by what `look` finds. One writer after the other, each with its own look.
     fn replace(&self, look: impl FnOnce() -> BTreeMap<TopicIdPartition, Known>) {
-        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.writing.lock();
         let text = format(&look());
         let write = || {
             let disk = &self.env.disk;
@@ -243,7 +244,7 @@ mod tests {
             for _ in 0..100 {
                 file.replace(|| {
                     let before = committed.fetch_add(1, Ordering::Relaxed);
-                    assert_eq!(read().before.into_inner().unwrap(), up_to(before));
+                    assert_eq!(*read().before.lock(), up_to(before));
                     up_to(before + 1)
                 });
             }

@@ -17,10 +17,11 @@ mod roles;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
+use chronik_io::sync::{RwLock, RwLockWriteGuard};
 use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
 use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
 
@@ -132,14 +133,9 @@ impl ReplicaManager {
         partition: PartitionId,
     ) -> Result<Arc<Partition>, PartitionError> {
         let key = (topic, partition);
-        let held = self
-            .partitions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-            .cloned();
+        let held = self.partitions.read().get(&key).cloned();
         held.ok_or_else(|| {
-            let unopened = self.unopened.read().unwrap_or_else(PoisonError::into_inner);
+            let unopened = self.unopened.read();
             if unopened.contains(&key) {
                 PartitionError::Offline
             } else {
@@ -150,12 +146,7 @@ impl ReplicaManager {
 
     /// All partitions held, by topic id and number.
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
-        self.partitions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values()
-            .cloned()
-            .collect()
+        self.partitions.read().values().cloned().collect()
     }
 
     /// Carries out what changed. Called in the order of the metadata log.
@@ -222,9 +213,7 @@ impl ReplicaManager {
     }
 
     fn unopened_mut(&self) -> RwLockWriteGuard<'_, BTreeSet<TopicIdPartition>> {
-        self.unopened
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unopened.write()
     }
 }
 

@@ -18,9 +18,10 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use chronik_controller::PartitionRegistration;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::{AppendError, Appended, PartitionLog};
 use chronik_replication::{
     Acks, AppendRefused, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings, Registration,
@@ -263,8 +264,7 @@ impl Partition {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic under this lock ends its task, and the state is changed in single steps.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn check_online(&self) -> Result<(), PartitionError> {
@@ -324,6 +324,7 @@ impl Partition {
         release(&mut state.for_committed, leader.high_watermark());
         state.role = Role::Leader(leader);
         self.watch_followers(&mut state);
+        state.check_invariants();
     }
 
     /// Since which epoch this node leads without a break, if it leads.
@@ -359,6 +360,7 @@ impl Partition {
         let mut state = self.lock();
         state.leave(self.key());
         state.role = Role::Gone;
+        state.check_invariants();
     }
 
     /// What the topic asks of batches.
@@ -384,9 +386,10 @@ impl Partition {
         {
             state.release_committed(high_watermark);
         }
+        state.check_invariants();
     }
 
-    /// Notes which class its log is to have and has not; returns what was noted before.
+    /// Notes the durability that its log should have and does not; returns the previous note.
     pub(crate) fn set_pending_durability(&self, class: Option<Durability>) -> Option<Durability> {
         std::mem::replace(&mut self.lock().pending_durability, class)
     }
@@ -420,6 +423,13 @@ impl Partition {
         let appended = write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;
         self.traffic.produced(&appended);
         let offsets = self.log.offsets();
+        assert!(
+            appended.last_offset < offsets.log_end,
+            "I1: {} would acknowledge offset {}, but its log ends at {}",
+            self.name(),
+            appended.last_offset,
+            offsets.log_end
+        );
         leader.on_append(self.replication.clock.now(), offsets.log_end);
         // In `quorum-memory` an append is durable at once, and the journal tells nobody.
         state.advance(offsets.durable_end);
@@ -452,6 +462,7 @@ impl Partition {
             Acks::None | Acks::All => &mut state.for_committed,
         };
         waiting.insert((target, id), reply);
+        state.check_invariants();
         Ok(Append {
             appended,
             committed: Some(committed),
@@ -525,6 +536,42 @@ fn leader_of(leader: &Leader) -> CurrentLeader {
 }
 
 impl State {
+    /// Asserts what holds after every change of role or offsets. Takes constant time.
+    fn check_invariants(&self) {
+        assert!(
+            self.source.is_none() || matches!(self.role, Role::Follower { .. }),
+            "I3: a replica that is not a follower still has a fetcher"
+        );
+        let Role::Leader(leader) = &self.role else {
+            assert!(
+                self.for_durable.is_empty() && self.for_committed.is_empty(),
+                "I12: appends wait on a replica that is not the leader"
+            );
+            assert!(
+                self.followers.is_empty(),
+                "I3: a replica that is not the leader serves followers"
+            );
+            return;
+        };
+        assert!(
+            self.led_since <= leader.epoch(),
+            "I3: the leader epoch went back from {} to {}",
+            self.led_since,
+            leader.epoch()
+        );
+        for (waiting, reached) in [
+            (&self.for_durable, leader.local_durable()),
+            (&self.for_committed, leader.high_watermark()),
+        ] {
+            if let Some(((target, _), _)) = waiting.first_key_value() {
+                assert!(
+                    *target > reached,
+                    "I12: an append waits for offset {target}, but {reached} is reached"
+                );
+            }
+        }
+    }
+
     fn leader(&mut self) -> Result<&mut Leader, PartitionError> {
         match &mut self.role {
             Role::Leader(leader) => Ok(leader),
@@ -578,6 +625,7 @@ impl State {
             self.release_committed(high_watermark);
         }
         release(&mut self.for_durable, durable);
+        self.check_invariants();
     }
 
     fn release_committed(&mut self, high_watermark: Offset) {

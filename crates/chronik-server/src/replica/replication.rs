@@ -22,11 +22,12 @@ mod recently_fenced;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
+use chronik_io::sync::RwLock;
 use chronik_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicName};
 
 pub(crate) use deadlines::Deadlines;
@@ -91,12 +92,12 @@ impl Replication {
             return self.all_live_brokers();
         }
         let with_disk_space = self.with_disk_space.read();
-        Arc::clone(&with_disk_space.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&with_disk_space)
     }
 
     /// Those without room, too: they keep what they have, and may still be in sync.
     pub(crate) fn all_live_brokers(&self) -> LiveBrokers {
-        Arc::clone(&self.live.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.live.read())
     }
 
     /// Brokers were registered, fenced, unfenced or removed, or their disks are full or have room. What
@@ -104,13 +105,13 @@ impl Replication {
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
         let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {
-            *of.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(brokers);
+            *of.write() = Arc::new(brokers);
         };
         let broker_epoch = |broker: &BrokerRegistration| (broker.node, broker.broker_epoch);
         let live: BTreeMap<_, _> = active().map(broker_epoch).collect();
         if was_broker {
             let before = self.all_live_brokers();
-            let mut left = self.left.write().unwrap_or_else(PoisonError::into_inner);
+            let mut left = self.left.write();
             left.note(&before, &live, self.clock.now());
         }
         set(&self.live, live);
@@ -123,7 +124,7 @@ impl Replication {
 
     /// Whether clients are still told of a broker that does not serve any more.
     pub(crate) fn is_recently_fenced(&self, node: NodeId) -> bool {
-        let left = self.left.read().unwrap_or_else(PoisonError::into_inner);
+        let left = self.left.read();
         left.has(node, self.clock.now())
     }
 }

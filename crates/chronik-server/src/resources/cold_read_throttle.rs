@@ -6,10 +6,10 @@
 //! Absent: who reads far behind, which the log knows.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use chronik_io::Clock;
+use chronik_io::sync::Mutex;
 use chronik_types::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -50,7 +50,7 @@ impl ColdReadThrottle {
     /// Waits until it is this reader's turn, which ends when the permit is dropped.
     pub(crate) async fn turn(&self, clock: &Clock) -> SemaphorePermit<'_> {
         let turn = self.turns.acquire().await;
-        let due = *self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = *self.due.lock();
         if clock.now() < due && self.is_written(clock.now()) {
             clock.sleep_until(due).await;
         }
@@ -62,7 +62,7 @@ impl ColdReadThrottle {
         let Some(rate) = self.rate else { return };
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(rate);
         let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.due.lock();
         // What was read before anybody wrote is not made up for.
         let from = match self.is_written(now) {
             true => now.max(*due),
@@ -85,7 +85,7 @@ mod tests {
     fn readers_share_a_rate_while_somebody_writes() {
         let reads = ColdReadThrottle::new(Some(1_000));
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        let due = || *reads.due.lock().unwrap();
+        let due = || *reads.due.lock();
         reads.spend(at(5_000), 1_000);
         reads.spend(at(5_000), 100);
         assert_eq!(due(), at(5_100), "nobody writes");

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use chronik_io::Env;
 use chronik_io::fs::{DirLock, OpenMode, read_up_to};
+use chronik_io::sync::Mutex;
 use chronik_raft::Member;
 use chronik_types::{ClusterId, DirectoryId, NodeId};
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ pub(crate) struct DataDir {
     membership: tokio::sync::Mutex<Membership>,
     cluster_id: watch::Sender<Option<ClusterId>>,
     /// Gone once the node has stopped.
-    lock: std::sync::Mutex<Option<Box<dyn DirLock>>>,
+    lock: Mutex<Option<Box<dyn DirLock>>>,
 }
 
 /// What a directory has agreed to.
@@ -172,7 +173,7 @@ impl DataDir {
             node,
             cluster_id: watch::Sender::new(membership.cluster_id),
             membership: tokio::sync::Mutex::new(membership),
-            lock: std::sync::Mutex::new(Some(lock)),
+            lock: Mutex::new(Some(lock)),
         }
     }
 
@@ -189,10 +190,7 @@ impl DataDir {
 
     /// Lets another node have the directory. Nothing of this one may write any more.
     pub(crate) fn release(&self) {
-        let mut lock = self
-            .lock
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut lock = self.lock.lock();
         *lock = None;
     }
 

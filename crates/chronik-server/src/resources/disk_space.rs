@@ -6,11 +6,11 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use chronik_io::Env;
 use chronik_io::fs::Space;
+use chronik_io::sync::Mutex;
 use tokio::sync::Notify;
 
 /// How old the answer may be that an append relies on, in milliseconds.
@@ -85,7 +85,7 @@ impl DiskSpace {
 
     /// What the filesystem said last.
     pub(crate) fn latest(&self) -> Option<Space> {
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.latest.lock()
     }
 
     /// What records may take of this space: nothing while produce is refused.
@@ -122,7 +122,7 @@ impl DiskSpace {
                 );
             }
         }
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(space);
+        *self.latest.lock() = Some(space);
     }
 
     /// Keeps asking.

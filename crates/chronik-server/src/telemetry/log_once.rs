@@ -2,7 +2,8 @@
 //! lasts, and the log tells it once.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use chronik_io::sync::Mutex;
 
 /// How many are remembered; then all are news again.
 const REFUSED_MAX: usize = 64;
@@ -20,7 +21,7 @@ impl<K> Default for LogOnce<K> {
 impl<K: Ord> LogOnce<K> {
     /// Whether it was not refused before, or for another reason.
     pub(crate) fn should_log(&self, refused: K, why: String) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if last.len() == REFUSED_MAX && !last.contains_key(&refused) {
             last.clear();
         }

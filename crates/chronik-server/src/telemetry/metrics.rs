@@ -1,20 +1,20 @@
-//! Counters for Prometheus. Names are mapped to Kafka's JMX names in `docs/metrics.md`.
+//! The counters that requests update. Names are mapped to Kafka's JMX names in `docs/metrics.md`.
 
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
-use chronik_log::{LogStats, SYNC_MICROS_BOUNDS};
 use chronik_protocol::Response;
 use chronik_types::{ErrorCode, NodeId};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+
+use super::scrape::{PREFIX, Scrape};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Error {
@@ -28,9 +28,6 @@ struct ByApi {
 }
 
 type Count = Counter<u64, AtomicU64>;
-
-/// Damaged partitions that are told by name: each is a series.
-const UNCLEANABLE_MAX: usize = 100;
 
 /// A node's counters.
 pub(crate) struct Metrics {
@@ -55,7 +52,7 @@ fn latency_histogram() -> Histogram {
 impl Metrics {
     pub(crate) fn new() -> Self {
         let mut metrics = Self {
-            registry: Registry::with_prefix("chronik"),
+            registry: Registry::with_prefix(PREFIX),
             requests: Family::default(),
             errors: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
@@ -68,15 +65,15 @@ impl Metrics {
             panicked_connections: Counter::default(),
         };
         let registry = &mut metrics.registry;
-        registry.register("requests", "Requests answered", metrics.requests.clone());
+        registry.register("requests", "Requests handled", metrics.requests.clone());
         registry.register(
             "request_errors",
-            "Error codes within answers, under Kafka's names",
+            "Error codes in responses, by Kafka's names",
             metrics.errors.clone(),
         );
         registry.register_with_unit(
             "request_duration",
-            "Time from a request's last byte to its answer",
+            "Time from admitting a request to its response",
             Unit::Seconds,
             metrics.latency.clone(),
         );
@@ -103,12 +100,12 @@ impl Metrics {
         );
         registry.register(
             "connections_refused",
-            "Connections closed because of what the client did",
+            "Connections closed because of a protocol violation or a client that does not read",
             metrics.refused_connections.clone(),
         );
         registry.register(
             "connections_panicked",
-            "Connections closed by a mistake of ours",
+            "Connections closed because a request handler panicked",
             metrics.panicked_connections.clone(),
         );
         metrics
@@ -166,28 +163,11 @@ impl Metrics {
         self.panicked_connections.inc();
     }
 
-    /// The text that Prometheus reads, with figures taken from elsewhere at this moment; `more`
-    /// has its form already.
-    pub(crate) fn render(
-        &self,
-        gauges: &[(&str, &str, u64)],
-        logs: &LogStats,
-        more: &str,
-    ) -> String {
-        let mut text = String::new();
-        // Writing to a string does not fail.
-        let _ = encode(&mut text, &self.registry);
-        let end = "# EOF\n";
-        text.truncate(text.len() - if text.ends_with(end) { end.len() } else { 0 });
-        for (name, help, value) in gauges {
-            let _ = write!(
-                text,
-                "# HELP chronik_{name} {help}\n# TYPE chronik_{name} gauge\nchronik_{name} {value}\n"
-            );
-        }
-        write_sync_histogram(&mut text, logs);
-        write_uncleanable(&mut text, logs);
-        text + more + end
+    /// The page of `/metrics`: these counters, then the values of `scrape`.
+    pub(crate) fn render(&self, scrape: Scrape) -> String {
+        let mut page = String::new();
+        encode_registry(&mut page, &self.registry).expect("writing to a string does not fail");
+        page + &scrape.encode()
     }
 }
 
@@ -226,55 +206,10 @@ impl PartitionCounts {
     }
 }
 
-/// What stands in a label's quotes.
-pub(crate) fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
-}
-
-/// A series for each partition that is not compacted any more.
-fn write_uncleanable(text: &mut String, logs: &LogStats) {
-    const NAME: &str = "chronik_cleaner_uncleanable";
-    let _ = write!(
-        text,
-        "# HELP {NAME} Partitions that are not compacted, and what is wrong with them\n# TYPE {NAME} gauge\n"
-    );
-    for (damaged, why) in logs.cleaner_uncleanable.iter().take(UNCLEANABLE_MAX) {
-        let (topic, partition) = (&damaged.topic, damaged.partition);
-        let _ = writeln!(
-            text,
-            "{NAME}{{topic=\"{topic}\",partition=\"{partition}\",reason=\"{}\"}} 1",
-            escaped(why)
-        );
-    }
-}
-
-/// The journal counts its own buckets; here they get Prometheus' form.
-fn write_sync_histogram(text: &mut String, logs: &LogStats) {
-    const NAME: &str = "chronik_journal_sync_seconds";
-    let _ = write!(
-        text,
-        "# HELP {NAME} Time of a commit of the journal, write and sync\n# TYPE {NAME} histogram\n"
-    );
-    let mut counted = 0;
-    for (count, bound) in logs.sync_buckets.iter().zip(SYNC_MICROS_BOUNDS) {
-        counted += count;
-        let seconds = Duration::from_micros(bound).as_secs_f64();
-        let _ = writeln!(text, "{NAME}_bucket{{le=\"{seconds}\"}} {counted}");
-    }
-    let sum = Duration::from_micros(logs.sync_micros).as_secs_f64();
-    let _ = write!(
-        text,
-        "{NAME}_bucket{{le=\"+Inf\"}} {0}\n{NAME}_sum {sum}\n{NAME}_count {0}\n",
-        logs.windows
-    );
-}
-
 #[cfg(test)]
 mod tests {
     use chronik_controller::{MetadataRecord, PartitionRegistration, Reassignment};
-    use chronik_types::{PartitionId, TopicId, TopicName, TopicPartition, Uuid};
+    use chronik_types::{PartitionId, TopicId, TopicName, Uuid};
 
     use super::*;
     use crate::testing::apply;
@@ -323,47 +258,5 @@ mod tests {
             offline: 1,
         };
         assert_eq!(PartitionCounts::of(&image, NodeId::new(1)), expected);
-    }
-
-    #[test]
-    fn the_sync_histogram_is_cumulative_and_ends_with_all_windows() {
-        let mut buckets = vec![0; SYNC_MICROS_BOUNDS.len() + 1];
-        (buckets[1], buckets[3], buckets[12]) = (2, 3, 1);
-        let logs = LogStats {
-            windows: 6,
-            sync_micros: 2_500_000,
-            sync_buckets: buckets,
-            ..LogStats::default()
-        };
-        let text = Metrics::new().render(&[], &logs, "");
-        for line in [
-            "chronik_journal_sync_seconds_bucket{le=\"0.0001\"} 0",
-            "chronik_journal_sync_seconds_bucket{le=\"0.00025\"} 2",
-            "chronik_journal_sync_seconds_bucket{le=\"1\"} 5",
-            "chronik_journal_sync_seconds_bucket{le=\"+Inf\"} 6",
-            "chronik_journal_sync_seconds_sum 2.5",
-            "chronik_journal_sync_seconds_count 6",
-        ] {
-            assert!(text.lines().any(|found| found == line), "{line}\n{text}");
-        }
-    }
-
-    #[test]
-    fn damaged_partitions_are_told_with_the_reason_but_not_without_end() {
-        let damaged = |n| TopicPartition {
-            topic: TopicName::new("orders").unwrap(),
-            partition: PartitionId::new(n),
-        };
-        let why = "/data/orders-0/0.log: byte 7: \"?\"".to_owned();
-        let logs = LogStats {
-            cleaner_uncleanable: (0..500).map(|n| (damaged(n), why.clone())).collect(),
-            ..LogStats::default()
-        };
-        let text = Metrics::new().render(&[], &logs, "");
-        let name = "chronik_cleaner_uncleanable{";
-        let told: Vec<_> = text.lines().filter(|line| line.starts_with(name)).collect();
-        assert_eq!(told.len(), UNCLEANABLE_MAX);
-        let first = r#"chronik_cleaner_uncleanable{topic="orders",partition="0",reason="/data/orders-0/0.log: byte 7: \"?\""} 1"#;
-        assert_eq!(told[0], first);
     }
 }

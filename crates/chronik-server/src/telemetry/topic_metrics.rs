@@ -5,33 +5,40 @@
 //! nothing. Absent: what nodes copy from each other, which is nobody's traffic.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::Appended;
 use chronik_types::{TopicId, TopicName};
+use prometheus_client::metrics::MetricType;
 
-/// Topics that are told by name: 10,000 series, as many as of lag.
+use super::scrape::Scrape;
+
+/// The most topics with series of their own: 10,000 series, as for consumer lag.
 const TOPICS_MAX: usize = 2_500;
 
-/// What is told of a topic: name, type and meaning, in the order of [`TopicTraffic::values`].
-const SERIES: [(&str, &str, &str); 4] = [
-    ("produced_records", "counter", "Records written to a topic"),
+/// Each topic's series, in the order of [`TopicTraffic::values`].
+const SERIES: [(MetricType, &str, &str); 4] = [
     (
-        "produced_bytes",
-        "counter",
-        "Bytes of record batches written to a topic",
+        MetricType::Counter,
+        "topic_produced_records",
+        "Records written to a topic.",
     ),
     (
-        "fetched_bytes",
-        "counter",
-        "Bytes of record batches sent to consumers of a topic",
+        MetricType::Counter,
+        "topic_produced_bytes",
+        "Bytes of record batches written to a topic.",
     ),
     (
-        "size_bytes",
-        "gauge",
-        "Bytes of the logs of a topic on this node",
+        MetricType::Counter,
+        "topic_fetched_bytes",
+        "Bytes of record batches sent to consumers of a topic.",
+    ),
+    (
+        MetricType::Gauge,
+        "topic_size_bytes",
+        "Bytes of a topic's logs on this node.",
     ),
 ];
 
@@ -56,9 +63,9 @@ impl Traffic {
         self.lock().remove(&topic);
     }
 
-    /// All topics in Prometheus' form, with the `sizes` of their logs in bytes. The first by name are
-    /// told if there are too many, so that a series does not come and go.
-    pub(crate) fn metrics(&self, sizes: &BTreeMap<TopicId, u64>) -> String {
+    /// Adds each topic's series, with the `sizes` of its logs in bytes. Of too many topics the first
+    /// by name are kept, so that a series does not come and go.
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, u64>) {
         let mut topics: Vec<_> = self
             .lock()
             .iter()
@@ -70,31 +77,18 @@ impl Traffic {
         topics.sort_unstable();
         let left_out = topics.len().saturating_sub(TOPICS_MAX);
         topics.truncate(TOPICS_MAX);
-        let mut text = format!(
-            "# HELP chronik_topics_left_out Topics on this node that are not told by name\n\
-             # TYPE chronik_topics_left_out gauge\n\
-             chronik_topics_left_out {left_out}\n"
-        );
-        for (at, (name, kind, help)) in SERIES.into_iter().enumerate() {
-            let suffix = if kind == "counter" { "_total" } else { "" };
-            // Writing to a string does not fail.
-            let _ = write!(
-                text,
-                "# HELP chronik_topic_{name} {help}\n# TYPE chronik_topic_{name} {kind}\n"
-            );
+        let help = "Topics on this node that have no series of their own.";
+        scrape.gauge("topics_left_out", help, left_out);
+        for (at, (kind, name, help)) in SERIES.into_iter().enumerate() {
+            let family = scrape.family(kind, name, help);
             for (topic, values) in &topics {
-                let value = values[at];
-                let _ = writeln!(
-                    text,
-                    "chronik_topic_{name}{suffix}{{topic=\"{topic}\"}} {value}"
-                );
+                family.add(&[("topic", topic.as_str())], values[at]);
             }
         }
-        text
     }
 
     fn lock(&self) -> MutexGuard<'_, Topics> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -138,6 +132,7 @@ mod tests {
     use chronik_types::{Offset, Uuid};
 
     use super::*;
+    use crate::testing::scraped;
 
     fn topic(n: u16) -> (TopicId, TopicName) {
         let mut id = [0; 16];
@@ -162,7 +157,7 @@ mod tests {
         traffic.of(id, &name).produced(&batch);
         traffic.of(id, &name).produced(&batch);
         traffic.of(id, &name).fetched(50);
-        let page = traffic.metrics(&BTreeMap::from([(id, 300)]));
+        let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, 300)])));
         for line in [
             "# TYPE chronik_topic_produced_records counter",
             "chronik_topic_produced_records_total{topic=\"t00001\"} 6",
@@ -174,7 +169,7 @@ mod tests {
             assert!(page.lines().any(|told| told == line), "{line}\n{page}");
         }
         traffic.forget(id);
-        let page = traffic.metrics(&BTreeMap::from([(id, 300)]));
+        let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, 300)])));
         assert!(!page.contains("t00001"), "{page}");
     }
 
@@ -185,7 +180,7 @@ mod tests {
             let (id, name) = topic(n);
             traffic.of(id, &name);
         }
-        let page = traffic.metrics(&BTreeMap::new());
+        let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::new()));
         let series = page.lines().filter(|line| line.contains("{topic="));
         assert_eq!(series.count(), TOPICS_MAX * SERIES.len());
         assert!(page.contains("{topic=\"t02499\"}") && !page.contains("{topic=\"t02500\"}"));

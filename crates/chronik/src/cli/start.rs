@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_io::fs::RealDisk;
-use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
+use chronik_io::{Env, ExitCode};
 use chronik_server::settings::NodeConfig;
 use chronik_server::{LogLevels, Node, StartError};
 use clap::{ArgMatches, Command};
@@ -49,18 +48,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         .build()
         .map_err(|e| Failure::new(ExitCode::Failure, format!("cannot start threads: {e}")))?;
     let outcome = runtime.block_on(serve(config, Arc::new(levels)));
+    chronik_io::panic::uninstall();
     // Whatever still runs holds nothing that must be written: shutdown has done that.
     runtime.shutdown_background();
     outcome
 }
 
 async fn serve(config: NodeConfig, levels: Arc<dyn LogLevels>) -> Outcome {
-    let env = Env {
-        disk: Arc::new(RealDisk::new()),
-        clock: Clock::real(),
-        rng: Rng::from_entropy(),
-        exit: Exit::process(),
-    };
+    let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
     let node = Node::start_with_log(env, config, levels).await;

@@ -5,8 +5,8 @@
 //! fails (the disk's state knows its faults and its room).
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use rustix::io::Errno;
@@ -15,6 +15,7 @@ use super::fault::Fault;
 use super::tree::InodeId;
 use super::{Shared, State, check_len};
 use crate::fs::{File, IoFuture};
+use crate::sync::MutexGuard;
 
 /// An open file of one incarnation.
 pub(super) struct SimFile {

@@ -1,7 +1,6 @@
-//! What people and Prometheus are told of groups: numbers, who has members, and how far each is behind.
+//! Groups on `/metrics` and `/groups`: counts, members, committed offsets and lag.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,10 +8,11 @@ use chronik_controller::MetadataImage;
 use chronik_coordinator::{Facts, GroupShard, GroupState, GroupView};
 use chronik_protocol::{Limits, Str, decode_assignment};
 use chronik_types::{Offset, PartitionId};
+use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
 use super::GroupCoordinator;
-use crate::telemetry::metrics::escaped;
+use crate::telemetry::scrape::Scrape;
 
 /// Series of lag at most, and as many of groups: an operator's Prometheus pays for each.
 const SERIES_MAX: usize = 10_000;
@@ -64,8 +64,8 @@ struct GroupOffset {
 }
 
 impl GroupCoordinator {
-    /// This node's groups in Prometheus' form.
-    pub(crate) async fn metrics(&self, image: &MetadataImage) -> String {
+    /// Adds the metrics of the groups that this node coordinates.
+    pub(crate) async fn add_metrics(&self, scrape: &mut Scrape, image: &MetadataImage) {
         let (mut facts, mut sizes) = (Facts::default(), Vec::new());
         for shard in self.shards() {
             // A shard that is loading or leaving has no numbers now.
@@ -75,16 +75,12 @@ impl GroupCoordinator {
                 gather(&mut sizes, sizes_of_shard);
             }
         }
-        let (lags, left_out) = self.lags(image).await;
         let loads = self.runtime.load_facts();
         let load_seconds: Duration = loads.iter().map(|load| load.took).sum();
         let unreadable: u64 = loads.iter().map(|load| load.unreadable).sum();
         let damaged: u64 = loads.iter().map(|load| load.damaged).sum();
-        let mut text = String::from(
-            "# HELP chronik_groups Groups that this node coordinates, by state\n\
-             # TYPE chronik_groups gauge\n",
-        );
-        let mut groups = 0;
+        let help = "Groups that this node coordinates, by state.";
+        let (by_state, mut groups) = (scrape.family(MetricType::Gauge, "groups", help), 0);
         for (state, count) in [
             ("Empty", facts.empty),
             ("PreparingRebalance", facts.preparing_rebalance),
@@ -92,70 +88,46 @@ impl GroupCoordinator {
             ("Stable", facts.stable),
         ] {
             groups += count;
-            let _ = writeln!(text, "chronik_groups{{state=\"{state}\"}} {count}");
+            by_state.add(&[("state", state)], count);
         }
-        let number = |n: usize| n.to_string();
-        for (name, help, value) in [
-            (
-                "groups_left_out",
-                "Groups whose members are not told: there are more groups than are told, or names are longer",
-                number(groups - sizes.len()),
-            ),
-            (
-                "group_offsets",
-                "Committed offsets of these groups",
-                number(facts.offsets),
-            ),
-            (
-                "group_held_bytes",
-                "Bytes held for members: metadata and assignments",
-                number(facts.held_bytes),
-            ),
-            (
-                "group_shards_loaded",
-                "Partitions of __consumer_offsets that are served",
-                number(loads.len()),
-            ),
-            (
-                "group_shards_load_seconds",
-                "Time that loading them took, added up",
-                load_seconds.as_secs_f64().to_string(),
-            ),
-            (
-                "group_lag_left_out",
-                "Above 0 if lags are missing: there are more than are told, names are longer, or no replica is here",
-                number(left_out),
-            ),
-            (
-                "group_records_unreadable",
-                "Records of __consumer_offsets passed over while loading",
-                unreadable.to_string(),
-            ),
-            (
-                "group_damaged_parts",
-                "Parts of __consumer_offsets that are damaged and were passed over while loading",
-                damaged.to_string(),
-            ),
-        ] {
-            let _ = write!(
-                text,
-                "# HELP chronik_{name} {help}\n# TYPE chronik_{name} gauge\nchronik_{name} {value}\n"
+        let help = "Groups without a series of members: too many groups, or too long a name.";
+        scrape.gauge("groups_left_out", help, groups - sizes.len());
+        scrape.gauge(
+            "group_offsets",
+            "Committed offsets of these groups.",
+            facts.offsets,
+        );
+        let help = "Bytes of member metadata and assignments in memory.";
+        scrape.gauge("group_held_bytes", help, facts.held_bytes);
+        let help = "Partitions of __consumer_offsets that are loaded.";
+        scrape.gauge("group_shards_loaded", help, loads.len());
+        let help = "Sum of the load times of these partitions.";
+        scrape.gauge(
+            "group_shards_load_seconds",
+            help,
+            load_seconds.as_secs_f64(),
+        );
+        let help = "Unreadable records of __consumer_offsets that were skipped while loading.";
+        scrape.gauge("group_records_unreadable", help, unreadable);
+        let help = "Corrupt ranges of __consumer_offsets that were skipped while loading.";
+        scrape.gauge("group_damaged_parts", help, damaged);
+        let help = "Members of a group, with its state.";
+        let members = scrape.family(MetricType::Gauge, "group_members", help);
+        for size in &sizes {
+            members.add(
+                &[("group", &size.group), ("state", size.state.as_str())],
+                size.members,
             );
         }
-        text += "# HELP chronik_group_members Members of a group, and its state\n\
-                 # TYPE chronik_group_members gauge\n";
-        for size in &sizes {
-            write_size(&mut text, size);
-        }
-        text += "# HELP chronik_group_lag Records between what a group has committed and the high watermark, below 0 if it committed more than there is\n\
-                 # TYPE chronik_group_lag gauge\n";
-        text + &lags
+        self.add_lags(scrape, image).await;
     }
 
-    /// How far groups are behind, a line each, and how many of these are left out. Groups with members
-    /// come first; one whose consumers have all died is told as long as there is room.
-    async fn lags(&self, image: &MetadataImage) -> (String, usize) {
-        let (mut lags, mut left, mut left_out) = (String::new(), SERIES_MAX, 0);
+    /// Adds consumer lag, up to [`SERIES_MAX`] series. Groups with members come first.
+    async fn add_lags(&self, scrape: &mut Scrape, image: &MetadataImage) {
+        let help =
+            "High watermark minus committed offset; negative if the group is beyond the end.";
+        let lags = scrape.family(MetricType::Gauge, "group_lag", help);
+        let (mut left, mut left_out) = (SERIES_MAX, 0_usize);
         let mut told = BTreeSet::new();
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
@@ -179,15 +151,21 @@ impl GroupCoordinator {
                     };
                     left -= 1;
                     let lag = lag(committed.offset, end);
-                    let labels = labels(&committed.group, topic, partition);
-                    let _ = writeln!(lags, "chronik_group_lag{{{labels}}} {lag}");
+                    let partition = partition.to_string();
+                    let labels = [
+                        ("group", &*committed.group),
+                        ("topic", topic),
+                        ("partition", &partition),
+                    ];
+                    lags.add(&labels, lag);
                     if of == OffsetsOf::GroupsWithMembers {
                         told.insert(committed.group);
                     }
                 }
             }
         }
-        (lags, left_out)
+        let help = "Above 0 if lag series are missing: too many, too long a group name, or no replica here.";
+        scrape.gauge("group_lag_left_out", help, left_out);
     }
 
     /// The page of `/groups`: every group, or one with its events.
@@ -405,30 +383,9 @@ fn gather(told: &mut Vec<GroupSize>, of_shard: Vec<GroupSize>) {
     told.truncate(SERIES_MAX);
 }
 
-fn write_size(text: &mut String, size: &GroupSize) {
-    let (group, state) = (escaped(&size.group), size.state.as_str());
-    let labels = format!("group=\"{group}\",state=\"{state}\"");
-    let _ = writeln!(text, "chronik_group_members{{{labels}}} {}", size.members);
-}
-
-/// Escaped: any client may choose a group's name.
-fn labels(group: &str, topic: &str, partition: PartitionId) -> String {
-    format!(
-        "group=\"{}\",topic=\"{}\",partition=\"{partition}\"",
-        escaped(group),
-        escaped(topic)
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_label_cannot_be_left_from_within() {
-        let labels = labels("a\"} 1\nb\\", "t", PartitionId::new(3));
-        assert_eq!(labels, r#"group="a\"} 1\nb\\",topic="t",partition="3""#);
-    }
 
     #[test]
     fn of_many_groups_those_with_members_are_told_and_no_endless_names() {

@@ -5,153 +5,76 @@ use std::collections::BTreeMap;
 use chronik_types::TopicId;
 
 use crate::broker::Broker;
+use crate::telemetry::log_metrics;
 use crate::telemetry::metrics::PartitionCounts;
+use crate::telemetry::scrape::Scrape;
+
+/// The media type of what `prometheus-client` writes.
+pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 pub(super) async fn render(node: &Broker) -> String {
-    let groups = node.groups.metrics(&node.image()).await;
-    let logs = node.replicas.logs().stats();
+    let mut scrape = Scrape::default();
+    add_partitions(&mut scrape, node);
+    add_resources(&mut scrape, node);
+    log_metrics::add(&mut scrape, &node.replicas.logs().stats());
+    node.groups.add_metrics(&mut scrape, &node.image()).await;
+    node.image_age().add_metrics(&mut scrape);
+    node.metrics.render(scrape)
+}
+
+fn add_partitions(scrape: &mut Scrape, node: &Broker) {
     let partitions = node.replicas.all();
+    let counts = PartitionCounts::of(&node.image(), node.config.node_id);
+    let is_controller = node.quorum.is_led_here();
+    scrape.gauge(
+        "partitions",
+        "Partition replicas on this node.",
+        partitions.len(),
+    );
+    scrape.gauge(
+        "partitions_led",
+        "Partitions that this node leads.",
+        counts.led,
+    );
+    let help = "Partitions led by this node whose ISR lacks a replica.";
+    scrape.gauge("partitions_under_replicated", help, counts.under_replicated);
+    let help = "Partitions led by this node whose ISR is below min.insync.replicas.";
+    scrape.gauge("partitions_under_min_isr", help, counts.under_min_isr);
+    let help = "Partitions of the cluster without a leader; 0 on all nodes but the controller.";
+    scrape.gauge(
+        "partitions_offline",
+        help,
+        if is_controller { counts.offline } else { 0 },
+    );
+    let help = "1 on the active controller, else 0.";
+    scrape.gauge("active_controller", help, u64::from(is_controller));
+
     let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
     for partition in &partitions {
         let (topic, _) = partition.key();
         *sizes.entry(topic).or_default() += partition.log.size_bytes();
     }
-    let log_bytes: u64 = sizes.values().sum();
-    let topics = node.replicas.traffic().metrics(&sizes);
-    let number = |n: usize| n as u64;
+    scrape.gauge(
+        "log_size_bytes",
+        "Bytes of all partition logs.",
+        sizes.values().sum::<u64>(),
+    );
+    node.replicas.traffic().add_metrics(scrape, &sizes);
+}
+
+fn add_resources(scrape: &mut Scrape, node: &Broker) {
     let available = node.disk_space.latest().map_or(0, |space| space.available);
-    let counts = PartitionCounts::of(&node.image(), node.config.node_id);
-    let is_controller = node.quorum.is_led_here();
-    node.metrics.render(
-        &[
-            (
-                "partitions",
-                "Partitions on this node",
-                number(partitions.len()),
-            ),
-            (
-                "partitions_led",
-                "Partitions that this node leads",
-                counts.led,
-            ),
-            (
-                "partitions_under_replicated",
-                "Partitions led here that miss replicas in sync",
-                counts.under_replicated,
-            ),
-            (
-                "partitions_under_min_isr",
-                "Partitions led here that refuse writes with acks=all",
-                counts.under_min_isr,
-            ),
-            (
-                "partitions_offline",
-                "Partitions of the cluster that nobody leads; 0 where the controller is not",
-                if is_controller { counts.offline } else { 0 },
-            ),
-            (
-                "active_controller",
-                "Whether this node decides about metadata",
-                u64::from(is_controller),
-            ),
-            ("log_size_bytes", "Bytes of all partition logs", log_bytes),
-            (
-                "disk_available_bytes",
-                "Bytes free on the data directory's filesystem",
-                available,
-            ),
-            (
-                "memory_budget_bytes",
-                "Bytes that may be held for requests",
-                number(node.request_budget.total()),
-            ),
-            (
-                "memory_budget_used_bytes",
-                "Bytes held for requests",
-                number(node.request_budget.used()),
-            ),
-            (
-                "fetch_sessions",
-                "Open fetch sessions",
-                number(node.fetch_sessions.count()),
-            ),
-            (
-                "reply_budget_used_bytes",
-                "Bytes held for replies",
-                number(node.reply_budget.used()),
-            ),
-            (
-                "journal_windows",
-                "Commits of the journal since the start, each with one sync",
-                logs.windows,
-            ),
-            (
-                "journal_records",
-                "Operations in the journal since the start",
-                logs.records,
-            ),
-            (
-                "journal_written_bytes",
-                "Bytes written to the journal since the start",
-                logs.journal_bytes,
-            ),
-            (
-                "journal_waits",
-                "Times the journal waited for a checkpoint",
-                logs.journal_waits,
-            ),
-            (
-                "checkpoints",
-                "Checkpoints since the start",
-                logs.checkpoints,
-            ),
-            (
-                "checkpoint_lag_bytes",
-                "Journaled bytes since the last checkpoint began",
-                logs.checkpoint_lag_bytes,
-            ),
-            (
-                "journal_files_bytes",
-                "Bytes of all journal files",
-                logs.journal_files_bytes,
-            ),
-            (
-                "cleaner_runs",
-                "Compactions of a partition since the start",
-                logs.cleaner_runs,
-            ),
-            (
-                "cleaner_read_bytes",
-                "Bytes that compaction read since the start",
-                logs.cleaner_read_bytes,
-            ),
-            (
-                "cleaner_written_bytes",
-                "Bytes that compaction wrote since the start",
-                logs.cleaner_written_bytes,
-            ),
-            (
-                "cleaner_records_dropped",
-                "Records that compaction dropped since the start",
-                logs.cleaner_records_dropped,
-            ),
-            (
-                "cleaner_last_run_milliseconds",
-                "Time that the last compaction of a partition took",
-                logs.cleaner_last_ms,
-            ),
-            (
-                "cleaner_dirty_percent_max",
-                "Dirty part of the dirtiest compacted partition",
-                logs.cleaner_dirty_percent_max,
-            ),
-            (
-                "cleaner_uncleanable_partitions",
-                "Partitions that are not compacted because a segment is damaged",
-                number(logs.cleaner_uncleanable.len()),
-            ),
-        ],
-        &logs,
-        &(topics + &groups + &node.image_age().metrics()),
-    )
+    let help = "Free bytes on the data directory's filesystem.";
+    scrape.gauge("disk_available_bytes", help, available);
+    let help = "Memory budget for requests.";
+    scrape.gauge("memory_budget_bytes", help, node.request_budget.total());
+    let help = "Memory reserved for requests.";
+    scrape.gauge("memory_budget_used_bytes", help, node.request_budget.used());
+    let help = "Memory reserved for responses.";
+    scrape.gauge("reply_budget_used_bytes", help, node.reply_budget.used());
+    scrape.gauge(
+        "fetch_sessions",
+        "Open fetch sessions.",
+        node.fetch_sessions.count(),
+    );
 }

@@ -1,7 +1,7 @@
 //! Takes partitions and their logs away: of deleted topics, those that other nodes have now, and what is
 //! left of damaged ones.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
@@ -15,10 +15,7 @@ impl ReplicaManager {
     pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<TopicIdPartition> {
         self.unopened_mut().retain(|(id, _)| *id != topic);
         self.traffic.forget(topic);
-        let mut partitions = self
-            .partitions
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut partitions = self.partitions.write();
         let first = (topic, PartitionId::new(0));
         let last = (topic, PartitionId::new(i32::MAX));
         let keys: Vec<TopicIdPartition> = partitions
@@ -129,11 +126,7 @@ impl ReplicaManager {
     }
 
     fn retire_partition(&self, key: TopicIdPartition) {
-        let held = self
-            .partitions
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&key);
+        let held = self.partitions.write().remove(&key);
         if let Some(partition) = held {
             partition.retire();
         }

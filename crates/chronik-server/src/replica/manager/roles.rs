@@ -1,7 +1,7 @@
 //! Opens the logs of partitions that lie on this node, and gives each its role: led or followed, as its
 //! registration says.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
@@ -56,11 +56,7 @@ impl ReplicaManager {
             }
         }
         self.unopened_mut().remove(&key);
-        let before = self
-            .partitions
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, Arc::clone(&partition));
+        let before = self.partitions.write().insert(key, Arc::clone(&partition));
         if before.is_none() {
             // The journal has found nobody to tell of what was copied since it got its role.
             partition.on_durable(partition.log.offsets().durable_end);

@@ -427,7 +427,9 @@ async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_if_its_log_
     decide(&manager, &mut image, vec![led_by_other(led.key(), None)]).await;
     let copied = manager.get(topic, partition).unwrap();
     assert!(!Arc::ptr_eq(&led, &copied), "it begins anew");
-    let told = || manager.traffic().metrics(&BTreeMap::new());
+    let told = || {
+        crate::testing::scraped(|scrape| manager.traffic().add_metrics(scrape, &BTreeMap::new()))
+    };
     let line = "\nchronik_topic_produced_records_total{topic=\"led\"} 1\n";
     assert!(told().contains(line), "{}", told());
     let deleted = MetadataRecord::TopicDeleted { id: topic };

@@ -114,6 +114,7 @@ impl Partition {
         let follower = Follower::new(leader.epoch, told.unclean_epoch, known);
         state.role = Role::Follower { leader, follower };
         state.source = source;
+        state.check_invariants();
         let source = state.source.clone();
         drop(state);
         if let Some(source) = source {
@@ -346,6 +347,7 @@ impl Partition {
             state.committed = self.committed(&state);
             state.leave(self.key());
             state.role = Role::Elsewhere(leader);
+            state.check_invariants();
         }
         let _idle = self.changing.lock().await;
     }

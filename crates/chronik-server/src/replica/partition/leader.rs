@@ -297,6 +297,7 @@ impl Partition {
             self.replication.proposals.add(self.key(), proposal);
         }
         self.watch_followers(state);
+        state.check_invariants();
     }
 
     /// Has the leader asked again when one of its followers may have fallen behind.

@@ -1,9 +1,9 @@
 //! When partitions want to be looked at though nothing happens to them: one queue for all.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use chronik_io::Clock;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::Instant;
 use tokio::sync::Notify;
 
@@ -18,7 +18,7 @@ pub(crate) struct Deadlines {
 
 impl Deadlines {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<(Instant, TopicIdPartition)>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// `before` is the deadline that the partition had, which this one replaces.

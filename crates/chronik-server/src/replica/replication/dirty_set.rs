@@ -3,8 +3,8 @@
 //! Bounded by what can be marked: a mark that is there already changes nothing.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use chronik_io::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// See the module's documentation.
@@ -25,7 +25,7 @@ impl<K> Default for DirtySet<K> {
 
 impl<K: Ord> DirtySet<K> {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<K>> {
-        self.set.lock().unwrap_or_else(PoisonError::into_inner)
+        self.set.lock()
     }
 
     pub(crate) fn mark(&self, key: K) {

@@ -9,10 +9,11 @@
 //! that one and keeps the newer. After a broken connection every stream begins anew.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
 use chronik_raft::TransportFuture;
 use chronik_types::{BrokerEpoch, Instant, LeaderEpoch, NodeId};
@@ -39,9 +40,7 @@ pub(crate) struct Source {
 
 impl Source {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Weak<Partition>>> {
-        self.partitions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.partitions.lock()
     }
 
     /// It is copied from there from now on, or in another leader epoch.
@@ -82,7 +81,7 @@ impl Fetchers {
 
     /// What is copied from `leader`; its task runs from the first time on.
     pub(crate) fn source(&self, leader: NodeId, broker_epoch: BrokerEpoch) -> Arc<Source> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let begin = || {
             let source = Arc::<Source>::default();
             let fetcher = Fetcher {
@@ -103,7 +102,7 @@ impl Fetchers {
 
     /// Nothing is copied any more, whatever the metadata says from now on.
     pub(crate) fn stop(&self) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         for (_, running) in running.take().into_iter().flatten() {
             running.task.abort();
         }
@@ -268,6 +267,11 @@ impl Conversation {
                 }
             }
         }
+        assert_eq!(
+            self.streams.len(),
+            self.by_index.len(),
+            "every replicated partition has exactly one index on its connection"
+        );
         request
     }
 

@@ -297,6 +297,12 @@ impl Stream {
         if read.batches.is_empty() {
             return Ok(None);
         }
+        assert!(
+            from < read.next_offset && read.next_offset <= upto,
+            "I12: replicating {} from offset {from} up to {upto} would continue at {}",
+            self.partition.name(),
+            read.next_offset
+        );
         self.next = read.next_offset;
         self.told = (positions.high_watermark, positions.log_start);
         let part = ReplicaFetchPartition {

@@ -3,8 +3,8 @@
 //! A partition has one proposal at a time, so the queue is bounded.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_replication::IsrProposal;
 use tokio::sync::Notify;
 
@@ -21,7 +21,7 @@ pub(crate) struct Proposals {
 
 impl Proposals {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     pub(crate) fn add(&self, key: TopicIdPartition, proposal: IsrProposal) {

@@ -1,8 +1,7 @@
-//! Memory for batches that must be opened, within the node's budget.
+//! Memory for decompressing batches, within the node's budget.
 //!
-//! Keeps I14: what a batch says of its size when opened is not believed. A small one is opened at
-//! once; a large one waits for its turn, because there is room for one, which is part of what the
-//! node may hold for clients.
+//! Keeps I14: the decompressed size that a batch claims is not trusted. Small batches are
+//! decompressed at once; large ones take turns, because the budget covers one at a time.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -15,6 +14,7 @@ pub(super) const SMALL_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct DecompressionBudget {
     bytes: usize,
+    /// Guards no state, so a panic in a codec ends only its connection.
     turn: Mutex<()>,
 }
 

@@ -1,0 +1,82 @@
+//! Former logger names. A logger is a module path, so a module that logs and moves gets a row here.
+
+const CRATE: &str = "chronik_server::";
+
+/// (former module, the module that has its log lines now), both below [`CRATE`].
+const MOVED: &[(&str, &str)] = &[
+    ("api::fetch::read", "replica::partition::read"),
+    ("changes", "metadata::change_log"),
+    ("controller_client", "metadata::controller_client"),
+    ("controller_runtime", "metadata::controller_runtime"),
+    ("disk_space", "resources::disk_space"),
+    ("formation", "metadata::formation"),
+    ("health", "telemetry::health"),
+    ("high_watermarks", "replica::high_watermark_checkpoint"),
+    ("http", "listener::http"),
+    ("internal", "peer"),
+    ("internal::listener", "listener::peer"),
+    ("internal::probe", "tasks::liveness_probe"),
+    ("lifecycle", "tasks::lifecycle"),
+    ("membership", "metadata::membership"),
+    ("net::connection", "listener::kafka"),
+    ("net::listener", "listener::kafka"),
+    ("partition", "replica::partition"),
+    ("partition::following", "replica::partition::follower"),
+    ("publisher", "tasks::metadata_publisher"),
+    ("quorum", "metadata::quorum"),
+    ("replica_manager", "replica::manager"),
+    ("replication", "replica::replication"),
+    ("replication::proposals", "tasks::alter_partition"),
+    ("retention", "tasks::retention"),
+    ("shared", "broker"),
+    ("upkeep", "tasks::partition_maintenance"),
+];
+
+/// A log filter that also applies each former logger name in `filter` to the present loggers.
+#[must_use]
+pub fn with_logger_aliases(filter: &str) -> String {
+    let mut named: Vec<(&str, &str)> = filter
+        .split(',')
+        .filter_map(|directive| directive.trim().strip_prefix(CRATE))
+        .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
+        .collect();
+    // Of two directives for one logger the later wins: first the more specific, then a present name.
+    named.sort_by_key(|(name, _)| name.len());
+    let aliases = named.into_iter().flat_map(|(name, level)| {
+        present_names(name).map(move |present| format!("{CRATE}{present}{level},"))
+    });
+    aliases.chain([filter.to_owned()]).collect()
+}
+
+/// The modules that `name` once covered and no longer does. A filter matches by prefix.
+fn present_names(name: &str) -> impl Iterator<Item = String> {
+    MOVED.iter().filter_map(move |(former, present)| {
+        if former.starts_with(name) {
+            return (!present.starts_with(name)).then(|| (*present).to_owned());
+        }
+        let below = name.strip_prefix(former)?;
+        below.starts_with("::").then(|| format!("{present}{below}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_name_reaches_the_modules_that_it_covered() {
+        let filter = "warn,chronik_server::net::connection=error,chronik_server::net=debug";
+        let expected = "chronik_server::listener::kafka=debug,chronik_server::listener::kafka=debug,\
+                        chronik_server::listener::kafka=error,";
+        assert_eq!(with_logger_aliases(filter), format!("{expected}{filter}"));
+        let filter = "chronik_server::replication::fetcher";
+        let expected = format!("chronik_server::replica::replication::fetcher,{filter}");
+        assert_eq!(with_logger_aliases(filter), expected);
+    }
+
+    #[test]
+    fn a_filter_without_former_names_is_unchanged() {
+        let filter = "info,chronik_server=debug,chronik_server::tasks=warn,openraft=error";
+        assert_eq!(with_logger_aliases(filter), filter);
+    }
+}
