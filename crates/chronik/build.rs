@@ -1,30 +1,43 @@
-//! Hands the commit to `chronik --version`.
+//! Passes the commit to `chronik --version`.
+//!
+//! Runs again only when the product's sources change, so that a commit of documentation rebuilds
+//! nothing. The binary then names an earlier commit, which has the same sources.
 
-use std::path::Path;
 use std::process::Command;
 
+/// Crates that the binary does not link.
+const TOOLS: [&str; 3] = ["chronik-accept", "chronik-sim", "chronik-testkit"];
+
 fn main() {
-    let commit = git(&["--short=12", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
-    println!("cargo::rustc-env=BUILD_COMMIT={commit}");
-    println!("cargo::rerun-if-changed=build.rs");
-    // Git says where these are: a worktree has its own elsewhere. A file that is not there must
-    // not be named, or this runs in every build. HEAD's log tells every move of this checkout
-    // alone; without one, any branch's move counts.
-    let path = |name| git(&["--git-path", name]).filter(|path| Path::new(path).exists());
-    let moves = path("logs/HEAD").or_else(|| path("refs"));
-    for file in path("HEAD").into_iter().chain(moves) {
-        println!("cargo::rerun-if-changed={file}");
+    let mut sources =
+        Vec::from(["build.rs", "../../Cargo.toml", "../../Cargo.lock"].map(String::from));
+    for entry in std::fs::read_dir("..").into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // Cargo runs this script in every build if a path that it names does not exist.
+        if !TOOLS.contains(&name.as_str()) && entry.path().join("src").is_dir() {
+            sources.push(format!("../{name}/src"));
+        }
     }
+    for source in &sources {
+        println!("cargo::rerun-if-changed={source}");
+    }
+    let commit = git(&["rev-parse", "--short=12", "HEAD"], &[]);
+    let changes = git(
+        &["--no-optional-locks", "status", "--porcelain", "--"],
+        &sources,
+    );
+    let suffix = match changes.as_deref() {
+        None | Some("") => "",
+        Some(_) => "-dirty",
+    };
+    let commit = commit.as_deref().unwrap_or("unknown");
+    println!("cargo::rustc-env=BUILD_COMMIT={commit}{suffix}");
 }
 
-/// What `git rev-parse` says, if this is a checkout and git is there.
-fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git")
-        .arg("rev-parse")
-        .args(arguments)
-        .output()
-        .ok()
-        .filter(|output| output.status.success())?;
+/// The output of a git command, if this is a checkout and git is installed.
+fn git(arguments: &[&str], paths: &[String]) -> Option<String> {
+    let output = Command::new("git").args(arguments).args(paths).output();
+    let output = output.ok().filter(|output| output.status.success())?;
     let text = String::from_utf8(output.stdout).ok()?;
     Some(text.trim().to_owned())
 }
