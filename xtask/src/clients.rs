@@ -59,6 +59,8 @@ pub(crate) struct Options {
     pub(crate) only: Vec<String>,
     /// Whether transcripts are written instead of compared.
     pub(crate) record: bool,
+    /// Whether to leave out the tests that also run against three nodes.
+    pub(crate) single_node_only: bool,
 }
 
 /// For a person: the drivers' lines go to standard output.
@@ -79,6 +81,7 @@ pub(crate) fn run_shown(
         broker,
         only,
         record,
+        single_node_only: false,
     };
     let result = run(&options, &log);
     print!("{}", std::fs::read_to_string(&log).unwrap_or_default());
@@ -216,7 +219,7 @@ fn drive(
     } else {
         drive_python(bootstrap, data, options, log)
     };
-    let rdkafka = if !rdkafka::chosen(&options.only) {
+    let rdkafka = if options.single_node_only || !rdkafka::chosen(&options.only) {
         Ok(())
     } else if let Some(program) = rdkafka::missing() {
         skip(log, &format!("rdkafka: {program} is not installed"))
@@ -268,6 +271,9 @@ fn drive_python(
         Broker::Cluster | Broker::Kafka { nodes: 2.. }
     ) {
         drivers.arg("--cluster");
+    }
+    if options.single_node_only {
+        drivers.arg("--single-node-only");
     }
     if options.record {
         drivers.arg("--record");

@@ -9,6 +9,7 @@ mod codegen;
 mod compare;
 mod foreign;
 mod kafka;
+mod lint;
 mod node;
 mod process;
 mod rdkafka;
@@ -140,13 +141,10 @@ fn fix() -> Result<(), String> {
         "--allow-staged",
         "--all-targets",
     ];
-    let mut runner = cargo(clippy);
-    let mut sim = cargo(clippy);
-    let mut accept = cargo(clippy);
-    runner.args(["-p", "xtask"]);
+    let (mut product, mut sim) = (cargo(clippy), cargo(clippy));
+    product.args(process::PACKAGES);
     sim.args(["-p", "chronik-sim"]);
-    accept.args(["-p", "chronik-accept"]);
-    for mut command in [cargo(clippy), runner, sim, accept, cargo(["fmt", "--all"])] {
+    for mut command in [product, sim, cargo(["fmt", "--all"])] {
         process::run_logged(&mut command, &log, Duration::from_secs(1200))
             .map_err(|reason| format!("{}\n{reason}", process::tail(&log, 60)))?;
     }

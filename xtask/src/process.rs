@@ -2,7 +2,7 @@
 //!
 //! Absent: no shell. Standard input is always closed, so that nothing waits for a person.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -53,10 +53,20 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// The cargo that runs us.
 pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = command(cargo);
+    let mut command = command(cargo_program());
     command.args(args);
     command
+}
+
+/// As [`cargo`], at the lowest priority: it takes only the CPU time that other stages leave.
+pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
+    let mut command = command("nice");
+    command.args(["-n", "19"]).arg(cargo_program()).args(args);
+    command
+}
+
+fn cargo_program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
 /// Whether a short command exits with 0; its output is dropped.
@@ -212,12 +222,15 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// Builds the binary that the product's tests start, as `built("debug", "chronik")`.
-///
-/// By `cargo test`, whose dependencies have features that `cargo build` leaves out: that would compile
-/// the server once more, for minutes, and the next `cargo test` again.
+/// Every package but the simulator, which turns on a feature that the product must be built without.
+/// One selection for all commands: another would unify other features, and compile everything again.
+pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
+
+/// Builds the tests of [`PACKAGES`], `built("debug", "chronik")` and `built("debug", "accept")`.
 pub(crate) fn build_tested() -> Command {
-    cargo(["test", "--locked", "--no-run", "--test", "e2e"])
+    let mut build = cargo(["build", "--locked", "--tests", "--bin", "accept"]);
+    build.args(PACKAGES);
+    build
 }
 
 #[cfg(test)]

@@ -51,13 +51,13 @@ pub(crate) fn kafka_libs() -> Option<PathBuf> {
         .then(|| folder.join("libs"))
 }
 
-/// The binary of cargo-deny: the one on the search path, else the one that setup installed.
-pub(crate) fn cargo_deny() -> Option<PathBuf> {
-    let ours = target().join("tools/venv/bin/cargo-deny");
+/// A program of `tools-requirements.txt`: the one that setup installed, else one on the search path.
+pub(crate) fn tool(name: &str) -> Option<PathBuf> {
+    let ours = target().join("tools/venv/bin").join(name);
     if ours.is_file() {
         return Some(ours);
     }
-    installed("cargo-deny").then(|| PathBuf::from("cargo-deny"))
+    installed(name).then(|| PathBuf::from(name))
 }
 
 fn kafka_folder() -> PathBuf {
@@ -101,10 +101,7 @@ pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
         ("clients around librdkafka", &|log| {
             rdkafka::build(log).map(drop)
         }),
-        ("cargo-deny", &|log| {
-            if installed("cargo-deny") {
-                return Ok(());
-            }
+        ("cargo-deny and ruff", &|log| {
             venv(
                 &target().join("tools/venv"),
                 "xtask/tools-requirements.txt",

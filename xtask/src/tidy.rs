@@ -56,6 +56,13 @@ pub(crate) fn check() -> Report {
     check_files(&files)
 }
 
+/// The paths of the checkout's text files, from its root.
+pub(crate) fn paths() -> Vec<String> {
+    let mut files = Vec::new();
+    read_tree(root(), "", &mut files);
+    files.into_iter().map(|file| file.path).collect()
+}
+
 fn check_files(files: &[SourceFile]) -> Report {
     let mut findings = rules::check(files);
     findings.extend(layers::check(files));

@@ -1,264 +1,21 @@
 //! `cargo xtask verify`: everything that has to hold before a change lands, in stages.
 //!
-//! Each stage writes to `target/verify/STAGE.log`; a failed one shows the end of it and the others
-//! still run. The last line is always `N passed, N failed, N skipped`, counted from the test
-//! runners' own closing lines. A stage that fails without a failed test counts as one failure.
+//! Stages run side by side, as far as `stages` allows. Each writes to `target/verify/STAGE.log`; a
+//! failed one shows the end of it and the others still run. The last line is always `N passed,
+//! N failed, N skipped`, counted from the test runners' own closing lines. A stage that fails
+//! without a failed test counts as one failure.
 //!
 //! Writes nothing outside `target/`; `cargo xtask fix` is the command that edits.
 
-use crate::clients::{self, Broker};
-use crate::process::{cargo, command, create_dir, in_ci, run_logged, tail, target};
-use crate::{accept, codegen, rdkafka, setup, tidy};
+mod stages;
+
+use crate::process::{create_dir, tail, target};
+use stages::{Run, STAGES, Stage};
+use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
-
-/// One row of the table: what it is called, what it does, how long it may take.
-struct Stage {
-    name: &'static str,
-    about: &'static str,
-    minutes_max: u64,
-    run: fn(&Run) -> Result<(), String>,
-}
-
-const STAGES: &[Stage] = &[
-    Stage {
-        name: "setup",
-        about: "dependencies of the build and of the client suites",
-        minutes_max: 15,
-        run: |run| setup::run(&run.log, false),
-    },
-    Stage {
-        name: "fmt",
-        about: "rustfmt has nothing to change",
-        minutes_max: 2,
-        run: fmt,
-    },
-    Stage {
-        name: "tidy",
-        about: "the house rules that a machine can check",
-        minutes_max: 2,
-        run: |run| tidy_logged(&run.log),
-    },
-    Stage {
-        name: "codegen",
-        about: "the generated protocol code is what its table says",
-        minutes_max: 2,
-        run: |run| run.note(codegen::run(true)),
-    },
-    Stage {
-        name: "clippy",
-        about: "no warning in any target",
-        minutes_max: 20,
-        run: clippy,
-    },
-    Stage {
-        name: "test",
-        about: "unit, property, vector and process tests",
-        minutes_max: 25,
-        run: test,
-    },
-    Stage {
-        name: "sim",
-        about: "simulation tests",
-        minutes_max: 20,
-        run: |run| {
-            run.cargo(cargo([
-                "test",
-                "--locked",
-                "--no-fail-fast",
-                "-p",
-                "chronik-sim",
-            ]))
-        },
-    },
-    Stage {
-        name: "clients",
-        about: "clients of others against the built binary",
-        minutes_max: 12,
-        run: |run| clients(run, false),
-    },
-    Stage {
-        name: "cluster",
-        about: "clients of others against three nodes, through one of them",
-        minutes_max: 12,
-        run: |run| clients(run, true),
-    },
-    Stage {
-        name: "accept",
-        about: "the acceptance runs with small counts",
-        minutes_max: 15,
-        run: |run| accept::run_short(&run.log, run.deadline),
-    },
-    Stage {
-        name: "doc",
-        about: "rustdoc without a warning",
-        minutes_max: 10,
-        run: doc,
-    },
-    Stage {
-        name: "deny",
-        about: "licences, bans and sources of the dependencies",
-        minutes_max: 2,
-        run: deny,
-    },
-];
-
-/// What a stage works with.
-struct Run {
-    log: PathBuf,
-    deadline: Duration,
-    against_kafka: bool,
-}
-
-impl Run {
-    fn cargo(&self, mut command: Command) -> Result<(), String> {
-        run_logged(&mut command, &self.log, self.deadline)
-    }
-
-    /// A stage inside this process: its reason goes to the log like any other's.
-    fn note(&self, result: Result<(), String>) -> Result<(), String> {
-        if let Err(reason) = &result {
-            append(&self.log, reason)?;
-        }
-        result.map_err(|reason| reason.lines().next().unwrap_or_default().to_owned())
-    }
-}
-
-fn append(log: &Path, text: &str) -> Result<(), String> {
-    let mut file = crate::process::open_log(log)?;
-    writeln!(file, "{text}").map_err(|e| format!("cannot write {}: {e}", log.display()))
-}
-
-fn fmt(run: &Run) -> Result<(), String> {
-    let check = ["--", "--check", "--color", "never"];
-    let mut ours = cargo(["fmt", "--all"]);
-    let mut rdkafka = cargo(["fmt", "--manifest-path", rdkafka::MANIFEST]);
-    ours.args(check);
-    rdkafka.args(check);
-    all([run.cargo(ours), run.cargo(rdkafka)])
-}
-
-/// A cargo command on the program around librdkafka; skipped by name where it cannot be built.
-fn on_rdkafka(run: &Run, subcommand: &str, args: &[&str]) -> Result<(), String> {
-    match rdkafka::missing() {
-        None => {
-            let mut command = rdkafka::cargo_on(subcommand);
-            command.args(args);
-            run.cargo(command)
-        }
-        Some(program) if in_ci() => Err(format!("{program} is not installed")),
-        Some(program) => append(
-            &run.log,
-            &format!("skipped suite {subcommand} of rdkafka: {program} is not installed"),
-        ),
-    }
-}
-
-/// Never `--workspace`: the simulator turns on a feature that the product must be built without.
-fn clippy(run: &Run) -> Result<(), String> {
-    let strict = ["--", "-D", "warnings"];
-    let mut product = cargo(["clippy", "--locked", "--all-targets"]);
-    let mut runner = cargo(["clippy", "--locked", "--all-targets", "-p", "xtask"]);
-    let mut sim = cargo(["clippy", "--locked", "--all-targets", "-p", "chronik-sim"]);
-    let mut accept = cargo([
-        "clippy",
-        "--locked",
-        "--all-targets",
-        "-p",
-        "chronik-accept",
-    ]);
-    for command in [&mut product, &mut runner, &mut sim, &mut accept] {
-        command.args(strict);
-    }
-    all([
-        run.cargo(product),
-        run.cargo(runner),
-        run.cargo(sim),
-        run.cargo(accept),
-        on_rdkafka(run, "clippy", &["--all-targets", "--", "-D", "warnings"]),
-    ])
-}
-
-/// Property tests draw the same cases every time: what turns a change red must be the change. Run
-/// by hand, `cargo test` draws new ones.
-fn repeatable(mut command: Command) -> Command {
-    command.env("PROPTEST_RNG_SEED", "1");
-    command
-}
-
-fn test(run: &Run) -> Result<(), String> {
-    all([
-        run.cargo(repeatable(cargo(["test", "--locked", "--no-fail-fast"]))),
-        run.cargo(cargo(["test", "--locked", "--no-fail-fast", "-p", "xtask"])),
-        run.cargo(cargo([
-            "test",
-            "--locked",
-            "--no-fail-fast",
-            "-p",
-            "chronik-accept",
-        ])),
-        on_rdkafka(run, "test", &["--no-fail-fast"]),
-    ])
-}
-
-fn clients(run: &Run, cluster: bool) -> Result<(), String> {
-    let options = clients::Options {
-        broker: Broker::started(run.against_kafka, cluster),
-        only: Vec::new(),
-        record: false,
-    };
-    clients::run(&options, &run.log)
-}
-
-fn doc(run: &Run) -> Result<(), String> {
-    let docs = |package: &[&str]| {
-        let mut command = cargo(["doc", "--locked", "--no-deps", "--document-private-items"]);
-        command.args(package).env("RUSTDOCFLAGS", "-D warnings");
-        run.cargo(command)
-    };
-    all([
-        docs(&[]),
-        docs(&["-p", "xtask"]),
-        docs(&["-p", "chronik-accept"]),
-    ])
-}
-
-fn deny(run: &Run) -> Result<(), String> {
-    match setup::cargo_deny() {
-        Some(program) => {
-            let mut check = command(program);
-            check.args([
-                "--offline",
-                "--locked",
-                "check",
-                "licenses",
-                "bans",
-                "sources",
-            ]);
-            run.cargo(check)
-        }
-        None if in_ci() => Err("cargo-deny is not installed".to_owned()),
-        None => append(&run.log, "skipped suite deny: cargo-deny is not installed"),
-    }
-}
-
-fn tidy_logged(log: &Path) -> Result<(), String> {
-    let report = tidy::check();
-    append(log, &report.to_string())?;
-    report.verdict()
-}
-
-/// All failures, not only the first.
-fn all<const N: usize>(results: [Result<(), String>; N]) -> Result<(), String> {
-    let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
-    if failures.is_empty() {
-        Ok(())
-    } else {
-        Err(failures.join("\n"))
-    }
-}
 
 /// Tests as the runners count them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -320,6 +77,9 @@ pub(crate) struct Args {
     /// Run this stage alone; may be given several times
     #[arg(long, value_name = "STAGE")]
     only: Vec<String>,
+    /// Add the long stages, and run every client test against a single node too
+    #[arg(long)]
+    full: bool,
     /// Print the stages and run none
     #[arg(long)]
     list: bool,
@@ -331,7 +91,8 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> ExitCode {
     if args.list {
         for stage in STAGES {
-            println!("{:8} {}", stage.name, stage.about);
+            let when = if stage.is_long { " (--full)" } else { "" };
+            println!("{:8} {}{when}", stage.name, stage.about);
         }
         return ExitCode::SUCCESS;
     }
@@ -341,13 +102,14 @@ pub(crate) fn run(args: &Args) -> ExitCode {
         return ExitCode::from(2);
     }
     let started = Instant::now();
-    let mut total = Counts::default();
-    let mut failed = Vec::new();
-    for stage in STAGES {
-        if !args.only.is_empty() && !args.only.iter().any(|name| name == stage.name) {
-            continue;
-        }
-        let (counts, result) = run_stage(stage, args.against_kafka);
+    let is_chosen = |stage: &&Stage| match args.only.is_empty() {
+        true => args.full || !stage.is_long,
+        false => args.only.iter().any(|name| name == stage.name),
+    };
+    let chosen: Vec<&Stage> = STAGES.iter().filter(is_chosen).collect();
+    let results = run_in_order(&chosen, |stage| run_stage(stage, args));
+    let (mut total, mut failed) = (Counts::default(), Vec::new());
+    for (stage, (counts, result)) in chosen.iter().zip(results) {
         total.add(counts);
         if result.is_err() {
             failed.push(stage.name);
@@ -365,14 +127,47 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     }
 }
 
+/// Runs each stage on a thread of its own, once the stages that it waits for have ended.
+fn run_in_order<T: Send>(stages: &[&Stage], run: impl Fn(&Stage) -> T + Sync) -> Vec<T> {
+    /// Also a stage that panics has ended.
+    struct Ended<'a>(&'a OnceLock<()>);
+    impl Drop for Ended<'_> {
+        fn drop(&mut self) {
+            let _ = self.0.set(());
+        }
+    }
+    let ended: BTreeMap<_, _> = stages
+        .iter()
+        .map(|stage| (stage.name, OnceLock::new()))
+        .collect();
+    let in_turn = |stage: &Stage| {
+        let _ended = Ended(&ended[stage.name]);
+        for earlier in stage.after.iter().filter_map(|name| ended.get(name)) {
+            earlier.wait();
+        }
+        run(stage)
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = stages
+            .iter()
+            .map(|stage| scope.spawn(|| in_turn(stage)))
+            .collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .map(|result| result.expect("a stage panicked"))
+            .collect()
+    })
+}
+
 /// Runs one stage and prints its line: seconds, counts, and on failure the end of its log.
-fn run_stage(stage: &Stage, against_kafka: bool) -> (Counts, Result<(), String>) {
+fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
     let folder = target().join("verify");
     let log = folder.join(format!("{}.log", stage.name));
     let run = Run {
         log: log.clone(),
         deadline: Duration::from_secs(stage.minutes_max * 60),
-        against_kafka,
+        against_kafka: args.against_kafka,
+        is_full: args.full,
     };
     let _ = std::fs::remove_file(&log);
     let started = Instant::now();
@@ -390,6 +185,8 @@ fn run_stage(stage: &Stage, against_kafka: bool) -> (Counts, Result<(), String>)
     } else {
         counts.to_string()
     };
+    // One report at a time.
+    let mut stdout = std::io::stdout().lock();
     println!("{:8} {seconds:6.1} s  {word:6} {shown}", stage.name);
     for line in text
         .lines()
@@ -402,7 +199,7 @@ fn run_stage(stage: &Stage, against_kafka: bool) -> (Counts, Result<(), String>)
         println!("{}", tail(&log, 80));
         println!("--- {reason}");
     }
-    let _ = std::io::stdout().flush();
+    let _ = stdout.flush();
     (counts, result)
 }
 
@@ -426,9 +223,31 @@ mod tests {
     }
 
     #[test]
-    fn stages_have_names_of_their_own() {
+    fn stages_have_names_of_their_own_and_wait_only_for_earlier_ones() {
         for (index, stage) in STAGES.iter().enumerate() {
-            assert!(STAGES[..index].iter().all(|other| other.name != stage.name));
+            let is_earlier = |name: &str| STAGES[..index].iter().any(|other| other.name == name);
+            assert!(!is_earlier(stage.name), "{}", stage.name);
+            assert!(
+                stage.after.iter().all(|name| is_earlier(name)),
+                "{}",
+                stage.name
+            );
         }
+    }
+
+    #[test]
+    fn a_stage_starts_after_the_chosen_stages_that_it_waits_for() {
+        let chosen: Vec<_> = STAGES
+            .iter()
+            .rev()
+            .filter(|stage| stage.name != "setup")
+            .collect();
+        let ended = std::sync::Mutex::new(vec!["setup"]);
+        let in_order = run_in_order(&chosen, |stage| {
+            let mut ended = ended.lock().unwrap();
+            ended.push(stage.name);
+            stage.after.iter().all(|name| ended.contains(name))
+        });
+        assert_eq!(in_order, vec![true; chosen.len()]);
     }
 }

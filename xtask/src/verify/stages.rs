@@ -1,0 +1,321 @@
+//! The stages of `cargo xtask verify`: what each runs, and which stages it waits for.
+
+use crate::clients::{self, Broker};
+use crate::process::{
+    PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
+    target,
+};
+use crate::{accept, codegen, lint, rdkafka, setup, tidy};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// One row of the table.
+pub(super) struct Stage {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    /// The stages that it waits for, where they run too. All stand above it in the table.
+    pub(super) after: &'static [&'static str],
+    /// Whether it runs only with `--full`, or when it is named.
+    pub(super) is_long: bool,
+    /// For each of its commands.
+    pub(super) minutes_max: u64,
+    pub(super) run: fn(&Run) -> Result<(), String>,
+}
+
+/// Downloads overlap the build. Then the stages that start nodes run one at a time, and those that
+/// only compute fill the gaps at low priority. Timed runs come last, on a quiet machine.
+pub(super) const STAGES: &[Stage] = &[
+    Stage {
+        name: "setup",
+        about: "dependencies of the build and of the client suites",
+        after: &[],
+        is_long: false,
+        minutes_max: 15,
+        run: |run| setup::run(&run.log, false),
+    },
+    Stage {
+        name: "fmt",
+        about: "rustfmt has nothing to change",
+        after: &[],
+        is_long: false,
+        minutes_max: 5,
+        run: fmt,
+    },
+    Stage {
+        name: "tidy",
+        about: "the house rules that a machine can check",
+        after: &[],
+        is_long: false,
+        minutes_max: 2,
+        run: |run| tidy_logged(&run.log),
+    },
+    Stage {
+        name: "codegen",
+        about: "the generated protocol code is up to date",
+        after: &[],
+        is_long: false,
+        minutes_max: 2,
+        run: |run| run.note(codegen::run(true)),
+    },
+    Stage {
+        name: "lint",
+        about: "ruff and go vet, on files newer than these checks",
+        after: &["setup"],
+        is_long: false,
+        minutes_max: 5,
+        run: lint,
+    },
+    Stage {
+        name: "deny",
+        about: "licences, bans and sources of the dependencies",
+        after: &["setup"],
+        is_long: false,
+        minutes_max: 5,
+        run: deny,
+    },
+    Stage {
+        name: "build",
+        about: "the node, the simulator and all tests compile",
+        after: &[],
+        is_long: false,
+        minutes_max: 25,
+        run: build,
+    },
+    Stage {
+        name: "test",
+        about: "unit, property, vector and process tests",
+        after: &["setup", "build"],
+        is_long: false,
+        minutes_max: 25,
+        run: test,
+    },
+    Stage {
+        name: "cluster",
+        about: "third-party clients against three nodes",
+        after: &["setup", "build", "test"],
+        is_long: false,
+        minutes_max: 12,
+        run: |run| clients(run, true),
+    },
+    Stage {
+        name: "clients",
+        about: "the client tests that need a single node; with --full, all of them",
+        after: &["setup", "build", "test", "cluster"],
+        is_long: false,
+        minutes_max: 12,
+        run: |run| clients(run, false),
+    },
+    Stage {
+        name: "sim",
+        about: "simulation tests",
+        after: &["build"],
+        is_long: false,
+        minutes_max: 25,
+        run: |run| run.cargo(simulator(&["--no-fail-fast"])),
+    },
+    Stage {
+        name: "clippy",
+        about: "no warning in any target",
+        after: &["build"],
+        is_long: false,
+        minutes_max: 25,
+        run: clippy,
+    },
+    Stage {
+        name: "doc",
+        about: "rustdoc without a warning",
+        after: &["build", "clippy"],
+        is_long: false,
+        minutes_max: 25,
+        run: doc,
+    },
+    Stage {
+        name: "accept",
+        about: "the acceptance runs with small counts",
+        after: &[
+            "setup", "build", "test", "cluster", "clients", "sim", "clippy", "doc",
+        ],
+        is_long: true,
+        minutes_max: 15,
+        run: |run| accept::run_short(&run.log, run.deadline),
+    },
+];
+
+/// What a stage works with.
+pub(super) struct Run {
+    pub(super) log: PathBuf,
+    pub(super) deadline: Duration,
+    pub(super) against_kafka: bool,
+    pub(super) is_full: bool,
+}
+
+impl Run {
+    fn cargo(&self, mut command: Command) -> Result<(), String> {
+        run_logged(&mut command, &self.log, self.deadline)
+    }
+
+    /// A stage inside this process: its reason goes to the log like any other's.
+    fn note(&self, result: Result<(), String>) -> Result<(), String> {
+        if let Err(reason) = &result {
+            append(&self.log, reason)?;
+        }
+        result.map_err(|reason| reason.lines().next().unwrap_or_default().to_owned())
+    }
+}
+
+fn append(log: &Path, text: &str) -> Result<(), String> {
+    let mut file = crate::process::open_log(log)?;
+    writeln!(file, "{text}").map_err(|e| format!("cannot write {}: {e}", log.display()))
+}
+
+fn fmt(run: &Run) -> Result<(), String> {
+    let check = ["--", "--check", "--color", "never"];
+    let mut ours = cargo(["fmt", "--all"]);
+    let mut rdkafka = cargo(["fmt", "--manifest-path", rdkafka::MANIFEST]);
+    ours.args(check);
+    rdkafka.args(check);
+    all([run.cargo(ours), run.cargo(rdkafka)])
+}
+
+/// A cargo command on the program around librdkafka; skipped by name where it cannot be built.
+fn on_rdkafka(run: &Run, subcommand: &str, args: &[&str]) -> Result<(), String> {
+    match rdkafka::missing() {
+        None => {
+            let mut command = rdkafka::cargo_on(subcommand);
+            command.args(args);
+            run.cargo(command)
+        }
+        Some(program) if in_ci() => Err(format!("{program} is not installed")),
+        Some(program) => append(
+            &run.log,
+            &format!("skipped suite {subcommand} of rdkafka: {program} is not installed"),
+        ),
+    }
+}
+
+fn build(run: &Run) -> Result<(), String> {
+    run.cargo(build_tested())?;
+    run.cargo(simulator(&["--no-run"]))
+}
+
+fn simulator(args: &[&str]) -> Command {
+    let mut test = cargo_in_background(["test", "--locked", "-p", "chronik-sim"]);
+    test.args(args);
+    test
+}
+
+/// A command that compiles beside the tests. It has a target folder of its own, because cargo locks
+/// the folder that it builds in, and the tests would wait for that.
+fn check(subcommand: &str, packages: &[&str]) -> Command {
+    let mut check = cargo_in_background([subcommand, "--locked", "--target-dir"]);
+    check.arg(target().join("check")).args(packages);
+    check
+}
+
+fn clippy(run: &Run) -> Result<(), String> {
+    let strict = ["--all-targets", "--", "-D", "warnings"];
+    let clippy = |packages: &[&str]| {
+        let mut clippy = check("clippy", packages);
+        clippy.args(strict);
+        run.cargo(clippy)
+    };
+    all([
+        clippy(&PACKAGES),
+        clippy(&["-p", "chronik-sim"]),
+        on_rdkafka(run, "clippy", &strict),
+    ])
+}
+
+fn lint(run: &Run) -> Result<(), String> {
+    let skip = |linter: &str| match in_ci() {
+        true => Err(format!("{linter} is not installed")),
+        false => append(
+            &run.log,
+            &format!("skipped suite {linter}: it is not installed"),
+        ),
+    };
+    let python = match lint::files(".py") {
+        files if files.is_empty() => Ok(()),
+        files => match setup::tool("ruff") {
+            Some(ruff) => run.cargo(lint::ruff(&ruff, &files)),
+            None => skip("ruff"),
+        },
+    };
+    let go = match lint::files(".go") {
+        files if files.is_empty() => Ok(()),
+        files if installed("go") => lint::go_vet(&files, &run.log),
+        _ => skip("go vet"),
+    };
+    all([python, go])
+}
+
+/// Property tests draw the same cases every time: what turns a change red must be the change. Run
+/// by hand, `cargo test` draws new ones.
+fn repeatable(mut command: Command) -> Command {
+    command.env("PROPTEST_RNG_SEED", "1");
+    command
+}
+
+fn test(run: &Run) -> Result<(), String> {
+    let mut test = cargo(["test", "--locked", "--no-fail-fast"]);
+    test.args(PACKAGES);
+    all([
+        run.cargo(repeatable(test)),
+        on_rdkafka(run, "test", &["--no-fail-fast"]),
+    ])
+}
+
+fn clients(run: &Run, cluster: bool) -> Result<(), String> {
+    let options = clients::Options {
+        broker: Broker::started(run.against_kafka, cluster),
+        only: Vec::new(),
+        record: false,
+        // The others have just run against three nodes.
+        single_node_only: !cluster && !run.is_full,
+    };
+    clients::run(&options, &run.log)
+}
+
+fn doc(run: &Run) -> Result<(), String> {
+    let mut doc = check("doc", &PACKAGES);
+    doc.args(["--no-deps", "--document-private-items"]);
+    doc.env("RUSTDOCFLAGS", "-D warnings");
+    run.cargo(doc)
+}
+
+fn deny(run: &Run) -> Result<(), String> {
+    match setup::tool("cargo-deny") {
+        Some(program) => {
+            let mut check = command(program);
+            check.args([
+                "--offline",
+                "--locked",
+                "check",
+                "licenses",
+                "bans",
+                "sources",
+            ]);
+            run.cargo(check)
+        }
+        None if in_ci() => Err("cargo-deny is not installed".to_owned()),
+        None => append(&run.log, "skipped suite deny: cargo-deny is not installed"),
+    }
+}
+
+fn tidy_logged(log: &Path) -> Result<(), String> {
+    let report = tidy::check();
+    append(log, &report.to_string())?;
+    report.verdict()
+}
+
+/// All failures, not only the first.
+fn all<const N: usize>(results: [Result<(), String>; N]) -> Result<(), String> {
+    let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("\n"))
+    }
+}
