@@ -168,13 +168,13 @@ fn replicas(world: &World<'_>) -> Vec<Vec<Replica>> {
 fn ends_are_equal(world: &World<'_>) -> bool {
     is_whole(world)
         && replicas(world).iter().all(|replicas| {
-            let leads = |replica: &&Replica| replica.standing.is_some_and(|now| now.leads);
+            let leads = |replica: &&Replica| replica.status.is_some_and(|now| now.leads);
             let leader = replicas.iter().find(leads);
             let start = leader.map(|leader| leader.log.offsets().log_start);
             let end = replicas[0].log.offsets().log_end;
             replicas.iter().all(|replica| {
                 let offsets = replica.log.offsets();
-                let committed = replica.standing.map(|standing| standing.high_watermark);
+                let committed = replica.status.map(|status| status.high_watermark);
                 offsets.log_end == end && committed == Some(end) && Some(offsets.log_start) >= start
             })
         })
@@ -185,7 +185,7 @@ fn tell_ends(world: &World<'_>) {
     for replica in replicas(world).iter().flatten() {
         let key = replica.log.key();
         let name = name(&key.topic, key.partition);
-        let (offsets, standing) = (replica.log.offsets(), replica.standing);
+        let (offsets, standing) = (replica.log.offsets(), replica.status);
         world.note(&format!("{name} has {offsets:?}, {standing:?}"));
     }
 }

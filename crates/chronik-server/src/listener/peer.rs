@@ -128,7 +128,7 @@ async fn serve(
     let full = || HandshakeError::Refused("too many connections of nodes".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
     let replaced = nodes.admit(peer.member, channel);
-    tracing::debug!(event = "node_connected", node = %peer.member.node_id, ?channel, "a node connected");
+    tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "a node connected");
     services.peers.note_begun(peer.member.node_id);
     let (reader, writer) = socket.into_split();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);

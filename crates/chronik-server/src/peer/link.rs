@@ -60,7 +60,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
                 caller.contacts.ended(node);
             }
             Err(why) => {
-                tracing::debug!(event = "peer_unreachable", %node, address, ?channel, why, "no connection to a node");
+                tracing::debug!(event = "peer_unreachable", %node, address, class = ?channel, why, "no connection to a node");
                 inbox.close();
                 while let Some(message) = inbox.recv().await {
                     let _ = message
