@@ -6,13 +6,17 @@
 use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use tokio::task::JoinHandle;
 
 use crate::env::{Exit, ExitCode};
 use crate::panic;
+
+/// A future that is compiled once, where it is made. That of an `async fn` is compiled again, with
+/// everything that it awaits, in each crate that polls it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 type Panic = Box<dyn Any + Send>;
 

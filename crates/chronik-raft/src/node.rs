@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::{MetadataEntry, MetadataImage};
 use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_io::task::BoxFuture;
 use chronik_io::{Env, ExitCode, MOVE_ASIDE, task};
 use chronik_types::{ClusterId, Instant, LogIndex};
 use openraft::async_runtime::WatchReceiver as _;
@@ -111,7 +112,7 @@ impl QuorumState {
     }
 }
 
-/// A node. Cheap to clone.
+/// A node. Cheap to clone. Its futures are boxed, so that only this crate compiles openraft.
 #[derive(Clone)]
 pub struct RaftNode {
     inner: Arc<Inner>,
@@ -144,9 +145,11 @@ impl std::fmt::Debug for RaftNode {
 
 impl RaftNode {
     /// Opens the log and starts. Waits for no other node: a leader is found later, if at all.
-    pub async fn start(options: RaftOptions) -> Result<Self, RaftStartError> {
-        let seed = options.env.rng.next_u64();
-        Runtime::scope(seed, Self::start_seeded(options)).await
+    pub fn start(options: RaftOptions) -> BoxFuture<'static, Result<Self, RaftStartError>> {
+        Box::pin(async move {
+            let seed = options.env.rng.next_u64();
+            Runtime::scope(seed, Self::start_seeded(options)).await
+        })
     }
 
     async fn start_seeded(options: RaftOptions) -> Result<Self, RaftStartError> {
@@ -220,26 +223,30 @@ impl RaftNode {
 
     /// Forms a quorum of `members`, this node among them. Only on an empty log: a log that holds
     /// anything is left as it is, and `false` is returned.
-    pub async fn initialize(
+    pub fn initialize(
         &self,
         members: BTreeMap<Member, Address>,
-    ) -> Result<bool, RaftStartError> {
-        let result = self.seeded(self.inner.raft.initialize(members)).await;
-        match result {
-            Ok(()) => {
-                self.elect_if_alone().await;
-                Ok(true)
+    ) -> BoxFuture<'_, Result<bool, RaftStartError>> {
+        Box::pin(async move {
+            let result = self.seeded(self.inner.raft.initialize(members)).await;
+            match result {
+                Ok(()) => {
+                    self.elect_if_alone().await;
+                    Ok(true)
+                }
+                Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
+                Err(error) => Err(RaftStartError::Refused(error.to_string())),
             }
-            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
-            Err(error) => Err(RaftStartError::Refused(error.to_string())),
-        }
+        })
     }
 
     /// Whether the log holds anything.
-    pub async fn is_initialized(&self) -> bool {
-        self.seeded(self.inner.raft.is_initialized())
-            .await
-            .unwrap_or(false)
+    pub fn is_initialized(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.seeded(self.inner.raft.is_initialized())
+                .await
+                .unwrap_or(false)
+        })
     }
 
     /// A sole voter need not wait for an election timeout.
@@ -299,25 +306,31 @@ impl RaftNode {
     }
 
     /// Proposes an entry as the leader of `term` and waits until it is applied.
-    pub async fn propose(&self, term: u64, entry: MetadataEntry) -> Result<Applied, ProposeError> {
-        entry.encode().map_err(ProposeError::TooLarge)?;
-        let mut step = "persist";
-        let timeout = self.inner.timing.propose_timeout;
-        let proposal = self.seeded(self.propose_steps(term, entry, &mut step));
-        match tokio::time::timeout(timeout, proposal).await {
-            Ok(result) => result,
-            Err(_elapsed) => {
-                if step == "commit" && !self.is_persisted() {
-                    step = "persist";
+    pub fn propose(
+        &self,
+        term: u64,
+        entry: MetadataEntry,
+    ) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        Box::pin(async move {
+            entry.encode().map_err(ProposeError::TooLarge)?;
+            let mut step = "persist";
+            let timeout = self.inner.timing.propose_timeout;
+            let proposal = self.seeded(self.propose_steps(term, entry, &mut step));
+            match tokio::time::timeout(timeout, proposal).await {
+                Ok(result) => result,
+                Err(_elapsed) => {
+                    if step == "commit" && !self.is_persisted() {
+                        step = "persist";
+                    }
+                    tracing::error!(
+                        event = "metadata_stalled",
+                        step,
+                        "a step of a metadata entry does not finish"
+                    );
+                    Err(ProposeError::Stalled { step })
                 }
-                tracing::error!(
-                    event = "metadata_stalled",
-                    step,
-                    "a step of a metadata entry does not finish"
-                );
-                Err(ProposeError::Stalled { step })
             }
-        }
+        })
     }
 
     async fn propose_steps(
@@ -372,16 +385,18 @@ impl RaftNode {
     }
 
     /// Makes sure that this node still leads, and that its image holds everything committed so far.
-    pub async fn read_barrier(&self) -> Result<(), ReadBarrierError> {
-        let barrier = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        match self.seeded(barrier).await {
-            Ok(_) => Ok(()),
-            Err(RaftError::APIError(
-                LinearizableReadError::ForwardToLeader(_)
-                | LinearizableReadError::QuorumNotEnough(_),
-            )) => Err(ReadBarrierError::NotLeader),
-            Err(_) => Err(ReadBarrierError::Stopped),
-        }
+    pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), ReadBarrierError>> {
+        Box::pin(async move {
+            let barrier = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            match self.seeded(barrier).await {
+                Ok(_) => Ok(()),
+                Err(RaftError::APIError(
+                    LinearizableReadError::ForwardToLeader(_)
+                    | LinearizableReadError::QuorumNotEnough(_),
+                )) => Err(ReadBarrierError::NotLeader),
+                Err(_) => Err(ReadBarrierError::Stopped),
+            }
+        })
     }
 
     /// From now on messages of another cluster are refused.
@@ -391,11 +406,17 @@ impl RaftNode {
 
     /// Answers a message of another member. Appends of one connection must be polled in the order
     /// in which they came.
-    pub async fn handle_rpc(&self, kind: RpcKind, message: Bytes) -> Result<Bytes, RpcError> {
-        let cluster_id = *self.inner.cluster_id.lock();
-        let (from, body) = Envelope::open(&message, &self.inner.member, cluster_id)?;
-        tracing::trace!(target: "chronik::raft", %from, ?kind, bytes = body.len());
-        self.seeded(self.answer(from, kind, body)).await
+    pub fn handle_rpc(
+        &self,
+        kind: RpcKind,
+        message: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, RpcError>> {
+        Box::pin(async move {
+            let cluster_id = *self.inner.cluster_id.lock();
+            let (from, body) = Envelope::open(&message, &self.inner.member, cluster_id)?;
+            tracing::trace!(target: "chronik::raft", %from, ?kind, bytes = body.len());
+            self.seeded(self.answer(from, kind, body)).await
+        })
     }
 
     async fn answer(&self, from: Member, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
@@ -559,23 +580,29 @@ impl RaftNode {
     }
 
     /// Makes a snapshot now; the log is trimmed when it is durable.
-    pub async fn snapshot(&self) {
-        // A stopped core is the watcher's to notice.
-        let _ = self.seeded(self.inner.raft.trigger().snapshot()).await;
+    pub fn snapshot(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // A stopped core is the watcher's to notice.
+            let _ = self.seeded(self.inner.raft.trigger().snapshot()).await;
+        })
     }
 
     /// Asks another member to take over.
-    pub async fn transfer_leadership(&self, to: Member) {
-        let _ = self
-            .seeded(self.inner.raft.trigger().transfer_leader(to))
-            .await;
+    pub fn transfer_leadership(&self, to: Member) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let _ = self
+                .seeded(self.inner.raft.trigger().transfer_leader(to))
+                .await;
+        })
     }
 
     /// Stops, with everything durable.
-    pub async fn shutdown(&self) {
-        self.inner.stopping.store(true, Ordering::Release);
-        let _ = self.seeded(self.inner.raft.shutdown()).await;
-        let _ = self.inner.log.flush().await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.inner.stopping.store(true, Ordering::Release);
+            let _ = self.seeded(self.inner.raft.shutdown()).await;
+            let _ = self.inner.log.flush().await;
+        })
     }
 
     /// Runs a call into openraft with a seed of its own: openraft may spawn a task in it.

@@ -39,10 +39,10 @@ use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use chronik_io::sync::Mutex;
+use chronik_io::task::BoxFuture;
 use chronik_log::FileRegion;
 use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
@@ -101,13 +101,11 @@ pub(crate) struct Api {
     min: i16,
     max: i16,
     is_pipelined: bool,
-    call: fn(Context, RequestFrame, Limits) -> BoxFuture<Result<PendingAnswer, Refused>>,
+    call: fn(Context, RequestFrame, Limits) -> BoxFuture<'static, Result<PendingAnswer, Refused>>,
 }
 
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
 /// The response to a request that has been admitted.
-pub(crate) type PendingAnswer = BoxFuture<Result<Answer, Refused>>;
+pub(crate) type PendingAnswer = BoxFuture<'static, Result<Answer, Refused>>;
 
 /// Handles one API.
 pub(crate) trait Handler: 'static {
@@ -130,7 +128,7 @@ pub(crate) enum Handled<R> {
     /// The response is complete.
     Now(Completed<R>),
     /// The request has taken effect, so the connection may start the next one. The response follows.
-    Later(BoxFuture<Completed<R>>),
+    Later(BoxFuture<'static, Completed<R>>),
 }
 
 impl<R> From<R> for Handled<R> {
@@ -321,7 +319,7 @@ fn call<H: Handler>(
     context: Context,
     frame: RequestFrame,
     limits: Limits,
-) -> BoxFuture<Result<PendingAnswer, Refused>> {
+) -> BoxFuture<'static, Result<PendingAnswer, Refused>> {
     Box::pin(async move {
         let responder = Responder {
             node: Arc::clone(&context.node),

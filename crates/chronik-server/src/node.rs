@@ -21,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
-use chronik_io::{Env, task};
+use chronik_io::Env;
+use chronik_io::task::{self, BoxFuture};
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use tokio::sync::watch;
 
@@ -80,7 +81,15 @@ impl Node {
     }
 
     /// Starts a node; it serves once [`Node::until_ready`] returns.
-    pub async fn start_with_log(
+    pub fn start_with_log(
+        env: Env,
+        config: NodeConfig,
+        log_levels: Arc<dyn LogLevels>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::construct(env, config, log_levels))
+    }
+
+    async fn construct(
         env: Env,
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
@@ -320,14 +329,19 @@ impl Node {
 
     /// Stops: what this node leads is handed over, no new requests, everything checkpointed, marked
     /// clean.
-    pub async fn shutdown(mut self) {
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.stop())
+    }
+
+    async fn stop(mut self) {
         self.broker.health.enter(Stage::Stopping);
         lifecycle::leave(&self.broker, &self.raft).await;
         self.tasks.shutdown().await;
         let replicas = &self.broker.replicas;
         replicas.stop_fetchers();
         replicas.replication().high_watermarks.write(replicas);
-        // Who was never registered has written nothing since the life before.
+        // A process that never registered has written nothing: the clean-shutdown marker keeps the
+        // previous broker epoch.
         let asked = self.broker.asked_to_register.load(Ordering::Relaxed);
         let before = self.broker.previous_broker_epoch.filter(|_| !asked);
         let broker_epoch = replicas.broker_epoch(&self.broker.image()).or(before);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use openraft::ChangeMembers;
 
 use super::RaftNode;
@@ -29,57 +30,68 @@ impl std::error::Error for MembershipError {}
 
 impl RaftNode {
     /// Adds a member that gets the log and does not vote. One that is there already stays as it is.
-    pub async fn add_learner(
+    pub fn add_learner(
         &self,
         member: Member,
         address: Address,
-    ) -> Result<(), MembershipError> {
-        if self.metrics().members.iter().any(|m| m.member == member) {
-            return Ok(());
-        }
-        // A lone voter had nobody to tell that it is there.
-        self.inner.raft.runtime_config().tick(true);
-        let added = self.inner.raft.add_learner(member, address, false);
-        refused(self.seeded(added).await)
+    ) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            if self.metrics().members.iter().any(|m| m.member == member) {
+                return Ok(());
+            }
+            // A lone voter had nobody to tell that it is there.
+            self.inner.raft.runtime_config().tick(true);
+            let added = self.inner.raft.add_learner(member, address, false);
+            refused(self.seeded(added).await)
+        })
     }
 
     /// Makes these members the voters. Who voted and is not among them is no member any more.
-    pub async fn change_voters(&self, voters: BTreeSet<Member>) -> Result<(), MembershipError> {
-        let changed = self.inner.raft.change_membership(voters, false);
-        refused(self.seeded(changed).await)
+    pub fn change_voters(
+        &self,
+        voters: BTreeSet<Member>,
+    ) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            let changed = self.inner.raft.change_membership(voters, false);
+            refused(self.seeded(changed).await)
+        })
     }
 
     /// Takes a learner out.
-    pub async fn remove_learner(&self, member: Member) -> Result<(), MembershipError> {
-        let change = ChangeMembers::RemoveNodes(BTreeSet::from([member]));
-        let changed = self.inner.raft.change_membership(change, false);
-        refused(self.seeded(changed).await)
+    pub fn remove_learner(&self, member: Member) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            let change = ChangeMembers::RemoveNodes(BTreeSet::from([member]));
+            let changed = self.inner.raft.change_membership(change, false);
+            refused(self.seeded(changed).await)
+        })
     }
 
     /// The connection on which the leader said that it is there has ended. Once its lease is over
     /// this node asks whether others miss it too, without waiting for the election timeout. A leader
     /// that is alive is not disturbed.
-    pub async fn leader_lost(&self, leader: Member) {
-        let before = *self.inner.leadership.borrow();
-        let members = self.metrics().members;
-        let heirs = members.iter().filter(|m| m.voter && m.member != leader);
-        let rank = heirs.map(|m| m.member).take_while(|m| *m < self.member());
-        let rank = u32::try_from(rank.count()).unwrap_or(u32::MAX);
-        let is_voter = members.iter().any(|m| m.voter && m.member == self.member());
-        if before.leader != Some(leader) || !is_voter {
-            return;
-        }
-        let lease = self.inner.timing.election_max + LEASE_MARGIN;
-        // Between the lost connection's followers, so that their votes do not split.
-        let stagger = self.inner.timing.election_min / 2;
-        let clock = &self.inner.env.clock;
-        clock
-            .sleep_until(clock.now() + lease + stagger * rank)
-            .await;
-        if *self.inner.leadership.borrow() == before {
-            // A stopped core is the watcher's to notice.
-            let _ = self.seeded(self.inner.raft.trigger().elect(true)).await;
-        }
+    pub fn leader_lost(&self, leader: Member) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let before = *self.inner.leadership.borrow();
+            let members = self.metrics().members;
+            let heirs = members.iter().filter(|m| m.voter && m.member != leader);
+            let rank = heirs.map(|m| m.member).take_while(|m| *m < self.member());
+            let rank = u32::try_from(rank.count()).unwrap_or(u32::MAX);
+            let is_voter = members.iter().any(|m| m.voter && m.member == self.member());
+            if before.leader != Some(leader) || !is_voter {
+                return;
+            }
+            let lease = self.inner.timing.election_max + LEASE_MARGIN;
+            // Between the lost connection's followers, so that their votes do not split.
+            let stagger = self.inner.timing.election_min / 2;
+            let clock = &self.inner.env.clock;
+            clock
+                .sleep_until(clock.now() + lease + stagger * rank)
+                .await;
+            if *self.inner.leadership.borrow() == before {
+                // A stopped core is the watcher's to notice.
+                let _ = self.seeded(self.inner.raft.trigger().elect(true)).await;
+            }
+        })
     }
 }
 

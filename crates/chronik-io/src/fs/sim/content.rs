@@ -76,7 +76,7 @@ impl Content {
 
     pub(super) fn set_len(&mut self, to: u64) {
         let from = self.len();
-        self.cache.resize(index(to), 0);
+        resize(&mut self.cache, index(to));
         self.allocated = self.allocated.min(to);
         self.push(ChangeKind::Len { from, to });
     }
@@ -191,7 +191,7 @@ impl Change {
     fn apply(&self, to: &mut Vec<u8>) {
         match &self.kind {
             ChangeKind::Write { offset, data } => overwrite(to, *offset, data),
-            ChangeKind::Len { to: len, .. } => to.resize(index(*len), 0),
+            ChangeKind::Len { to: len, .. } => resize(to, index(*len)),
         }
     }
 }
@@ -258,9 +258,15 @@ fn overwrite(content: &mut Vec<u8>, offset: u64, data: &[u8]) {
         return;
     }
     if content.len() < to {
-        content.resize(to, 0);
+        resize(content, to);
     }
     content[from..to].copy_from_slice(data);
+}
+
+/// As `Vec::resize` with zeros, which writes one byte at a time when it is not fully optimised.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
 }
 
 /// Positions of simulated files fit memory: [`FILE_MAX`](super::FILE_MAX) is checked on entry.
