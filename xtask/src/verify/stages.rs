@@ -3,7 +3,6 @@
 use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
-    target,
 };
 use crate::{accept, codegen, lint, rdkafka, setup, tidy};
 use std::io::Write;
@@ -77,11 +76,11 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "build",
-        about: "the node, the simulator and all tests compile",
+        about: "the node and its tests compile",
         after: &[],
         is_long: false,
         minutes_max: 25,
-        run: build,
+        run: |run| run.cargo(build_tested()),
     },
     Stage {
         name: "test",
@@ -113,7 +112,7 @@ pub(super) const STAGES: &[Stage] = &[
         after: &["build"],
         is_long: false,
         minutes_max: 25,
-        run: |run| run.cargo(simulator(&["--no-fail-fast"])),
+        run: sim,
     },
     Stage {
         name: "clippy",
@@ -195,29 +194,25 @@ fn on_rdkafka(run: &Run, subcommand: &str, args: &[&str]) -> Result<(), String> 
     }
 }
 
-fn build(run: &Run) -> Result<(), String> {
-    run.cargo(build_tested())?;
-    run.cargo(simulator(&["--no-run"]))
+/// A command that compiles beside the tests. Cargo locks the folder that it builds in, so these
+/// commands share the simulator's profile and leave the tests' folder alone.
+fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
+    let mut command = cargo_in_background([subcommand, "--locked", "--profile", "sim"]);
+    command.args(packages);
+    command
 }
 
-fn simulator(args: &[&str]) -> Command {
-    let mut test = cargo_in_background(["test", "--locked", "-p", "chronik-sim"]);
-    test.args(args);
-    test
-}
-
-/// A command that compiles beside the tests. It has a target folder of its own, because cargo locks
-/// the folder that it builds in, and the tests would wait for that.
-fn check(subcommand: &str, packages: &[&str]) -> Command {
-    let mut check = cargo_in_background([subcommand, "--locked", "--target-dir"]);
-    check.arg(target().join("check")).args(packages);
-    check
+fn sim(run: &Run) -> Result<(), String> {
+    run.cargo(beside_tests(
+        "test",
+        &["--no-fail-fast", "-p", "chronik-sim"],
+    ))
 }
 
 fn clippy(run: &Run) -> Result<(), String> {
     let strict = ["--all-targets", "--", "-D", "warnings"];
     let clippy = |packages: &[&str]| {
-        let mut clippy = check("clippy", packages);
+        let mut clippy = beside_tests("clippy", packages);
         clippy.args(strict);
         run.cargo(clippy)
     };
@@ -279,7 +274,7 @@ fn clients(run: &Run, cluster: bool) -> Result<(), String> {
 }
 
 fn doc(run: &Run) -> Result<(), String> {
-    let mut doc = check("doc", &PACKAGES);
+    let mut doc = beside_tests("doc", &PACKAGES);
     doc.args(["--no-deps", "--document-private-items"]);
     doc.env("RUSTDOCFLAGS", "-D warnings");
     run.cargo(doc)
