@@ -8,6 +8,7 @@ use std::io;
 
 use chronik_io::sync::Mutex;
 use chronik_server::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER, with_logger_aliases};
+use chrono::{DateTime, Datelike, TimeDelta};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -20,8 +21,9 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     } else {
         format!("{level},openraft=error")
     };
-    let filter = EnvFilter::try_new(with_logger_aliases(&directives))
-        .map_err(|error| format!("chronik.log.level: {level:?} is no level or filter: {error}"))?;
+    let filter = EnvFilter::try_new(with_logger_aliases(&directives)).map_err(|error| {
+        format!("chronik.log.level: {level:?} is not a valid log level or filter: {error}")
+    })?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_timer(UtcMillis)
@@ -88,12 +90,12 @@ impl LogLevels for Levels {
                         event = "log_level_changed",
                         logger,
                         level,
-                        "the log's level changed"
+                        "log level changed"
                     );
                 }
             }
             Err(error) => {
-                tracing::warn!(event = "log_levels_kept", %error, "cannot change the log's levels");
+                tracing::warn!(event = "log_levels_kept", %error, "cannot change the log levels");
             }
         }
     }
@@ -153,30 +155,13 @@ impl FormatTime for UtcMillis {
 
 /// Milliseconds since 1970 as `2026-11-21T16:04:05.678Z`.
 pub(crate) fn rfc3339(millis: i64) -> String {
-    let (days, of_day) = (millis.div_euclid(86_400_000), millis.rem_euclid(86_400_000));
-    let (year, month, day) = civil(days);
-    let (hour, minute) = (of_day / 3_600_000, of_day / 60_000 % 60);
-    let (second, milli) = (of_day / 1000 % 60, of_day % 1000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
-}
-
-/// Year, month and day of a day number since 1970-01-01, counted in eras of 400 years that start
-/// on 1 March, so that the leap day is the last of its year.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 {
-        month_from_march + 3
-    } else {
-        month_from_march - 9
-    };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+    // A record can carry any timestamp, and chrono ends at the year 262,142. The calendar repeats
+    // every 400 years, so whole cycles only change the year.
+    const CYCLE: i64 = TimeDelta::days(146_097).num_milliseconds();
+    let time = DateTime::from_timestamp_millis(millis.rem_euclid(CYCLE))
+        .expect("the 400 years after 1970 are within chrono's range");
+    let year = i64::from(time.year()) + 400 * millis.div_euclid(CYCLE);
+    format!("{year:04}-{}", time.format("%m-%dT%H:%M:%S%.3fZ"))
 }
 
 #[cfg(test)]
@@ -206,5 +191,8 @@ mod tests {
         assert_eq!(rfc3339(951_782_400_000), "2000-02-29T00:00:00.000Z");
         assert_eq!(rfc3339(1_795_276_845_678), "2026-11-21T16:00:45.678Z");
         assert_eq!(rfc3339(-1), "1969-12-31T23:59:59.999Z");
+        assert_eq!(rfc3339(253_402_300_800_000), "10000-01-01T00:00:00.000Z");
+        assert_eq!(rfc3339(i64::MAX), "292278994-08-17T07:12:55.807Z");
+        assert_eq!(rfc3339(i64::MIN), "-292275055-05-16T16:47:04.192Z");
     }
 }

@@ -54,7 +54,7 @@ struct Line {
 #[derive(Deserialize)]
 #[serde(
     untagged,
-    expecting = "milliseconds since 1970 or a text such as 2026-11-21T16:00:00Z"
+    expecting = "expected milliseconds since 1970 or a string such as 2026-11-21T16:00:00Z"
 )]
 enum Time {
     Millis(i64),
@@ -84,7 +84,7 @@ fn bytes(
     base64: Option<String>,
 ) -> Result<Option<Bytes>, String> {
     match (text, base64) {
-        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are both given")),
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot both be set")),
         (Some(text), None) => Ok(Some(text.into())),
         (None, Some(text)) => match STANDARD.decode(&text) {
             Ok(bytes) => Ok(Some(bytes.into())),
@@ -122,7 +122,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     type Value = Headers;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object of texts, or a list of objects with key and value")
+        f.write_str("an object of strings, or an array of objects with key and value")
     }
 
     fn visit_unit<E>(self) -> Result<Headers, E> {
@@ -302,12 +302,15 @@ mod tests {
     fn what_cannot_be_meant_is_refused_with_its_reason() {
         for (line, reason) in [
             (&br#"{"valeu":"x"}"#[..], "unknown field `valeu`"),
-            (br#"{"value":"x","value_base64":"eA=="}"#, "both given"),
+            (
+                br#"{"value":"x","value_base64":"eA=="}"#,
+                "cannot both be set",
+            ),
             (br#"{"key_base64":"!"}"#, "key_base64"),
-            (br#"{"timestamp":"yesterday"}"#, "no time"),
+            (br#"{"timestamp":"yesterday"}"#, "not a valid time"),
             (br#"{"timestamp":true}"#, "milliseconds since 1970"),
             (br#"{"headers":[{"value":"x"}]}"#, "without a key"),
-            (br#"{"headers":7}"#, "an object of texts"),
+            (br#"{"headers":7}"#, "an object of strings"),
             (br#"{"value":"x""#, "EOF"),
             (b"\xff", "expected value"),
         ] {

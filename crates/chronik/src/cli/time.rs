@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-const DAY: i64 = 86_400_000;
+use chrono::DateTime;
 
 /// Reads a duration.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     millis(text).map(Duration::from_millis).ok_or_else(|| {
-        format!("{text:?} is no duration: write a whole number with ms, s, m, h or d, such as 5s")
+        format!("{text:?} is not a valid duration: use an integer followed by ms, s, m, h or d, such as 5s")
     })
 }
 
@@ -41,92 +41,17 @@ pub(super) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     }
     rfc3339(text).ok_or_else(|| {
         format!(
-            "{text:?} is no time: write 2026-11-21T16:00:00Z (with a zone), now, or -15m for a quarter of an hour ago"
+            "{text:?} is not a valid time: use RFC 3339 with a time zone (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
         )
     })
 }
 
+/// Digits below a millisecond are truncated, and a leap second counts as the second after it.
 fn rfc3339(text: &str) -> Option<i64> {
-    let bytes = text.as_bytes();
-    let separated = [(4, "-"), (7, "-"), (10, "Tt "), (13, ":"), (16, ":")];
-    for (at, allowed) in separated {
-        if !allowed.contains(char::from(*bytes.get(at)?)) {
-            return None;
-        }
-    }
-    let number = |from: usize, to: usize| digits(text.get(from..to)?);
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    // The second that is put in now and then counts as the one after it.
-    if !(1..=12).contains(&month) || !(1..=days_in(year, month)).contains(&day) {
-        return None;
-    }
-    if hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    let (milli, zone) = fraction(text.get(19..)?)?;
-    let offset = zone_minutes(zone)?;
-    let of_day = ((hour * 60 + minute) * 60 + second) * 1000 + milli;
-    Some(days_since_1970(year, month, day) * DAY + of_day - offset * 60_000)
-}
-
-/// Only digits, no sign.
-fn digits(text: &str) -> Option<i64> {
-    let all = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    all.then(|| text.parse().ok()).flatten()
-}
-
-/// Milliseconds after the point, if there is one, and what follows.
-fn fraction(text: &str) -> Option<(i64, &str)> {
-    let Some(rest) = text.strip_prefix('.') else {
-        return Some((0, text));
-    };
-    let end = rest.find(|c: char| !c.is_ascii_digit())?;
-    let (number, zone) = rest.split_at(end);
-    // What is finer than a millisecond is cut off.
-    let millis = format!("{number:0<3}");
-    (!number.is_empty()).then_some((digits(&millis[..3])?, zone))
-}
-
-fn zone_minutes(zone: &str) -> Option<i64> {
-    if zone.eq_ignore_ascii_case("z") {
-        return Some(0);
-    }
-    let sign = match zone.as_bytes().first()? {
-        b'+' => 1,
-        b'-' => -1,
-        _ => return None,
-    };
-    let (hours, minutes) = zone.get(1..)?.split_once(':')?;
-    if hours.len() != 2 || minutes.len() != 2 {
-        return None;
-    }
-    let (hours, minutes) = (digits(hours)?, digits(minutes)?);
-    (hours <= 23 && minutes <= 59).then_some(sign * (hours * 60 + minutes))
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_in(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// The number of a day, counted in years that start on 1 March, so that the leap day is the last.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month_from_march) = match month {
-        3.. => (year, month - 3),
-        _ => (year - 1, month + 9),
-    };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
-    year * 365 + leap_days + day_of_year - 719_468
+    // chrono would also accept U+2212 as the sign of the zone, which RFC 3339 does not.
+    let time = DateTime::parse_from_rfc3339(text).ok();
+    let time = time.filter(|_| text.is_ascii())?;
+    Some(time.timestamp_millis())
 }
 
 #[cfg(test)]
@@ -134,6 +59,7 @@ mod tests {
     use super::*;
     use crate::logging;
 
+    const DAY: i64 = 86_400_000;
     const NOW: i64 = 1_795_276_845_678;
 
     #[test]
@@ -146,6 +72,10 @@ mod tests {
             ("2026-11-21t10:30:45.6789999-05:30", NOW),
             ("1969-12-31T23:59:59.999Z", -1),
             ("2026-11-21T16:00:45.6z", NOW - 78),
+            ("2026-11-21T16:00:45.678999999999999Z", NOW),
+            ("2016-12-31T23:59:60.5Z", 1_483_228_800_500),
+            ("1970-01-01T23:59:00+23:59", 0),
+            ("0000-01-01T00:00:00Z", -62_167_219_200_000),
         ] {
             assert_eq!(parse_time(text, 0), Ok(expected), "{text}");
         }
@@ -181,6 +111,10 @@ mod tests {
             "2026-11-21T16:00:00.Z",
             "2026-11-21T16:00:00+1:00",
             "2026-11-21T+6:00:00Z",
+            "2026-11-21T16:00:61Z",
+            "2026-11-21T16:00:00+24:00",
+            "2026-11-21T16:00:00+0100",
+            "2026-11-21T16:00:00\u{2212}01:00",
             "15m",
             "-15",
             "-",
