@@ -259,7 +259,7 @@ impl Client {
         &self,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let mut last = ClientError::Options("no address to reach the cluster at");
+        let mut last = ClientError::Options("no bootstrap server given");
         for addr in self.candidates() {
             let connection = match self.connection(&addr).await {
                 Ok(connection) => connection,

@@ -107,7 +107,7 @@ impl Connection {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(failed(error.kind(), error.to_string())),
             Err(_) => {
-                let message = format!("no answer within {:?}", options.connect_timeout);
+                let message = format!("timed out after {:?}", options.connect_timeout);
                 return Err(failed(std::io::ErrorKind::TimedOut, message));
             }
         };
@@ -150,7 +150,8 @@ impl Connection {
             };
             running.close(reason);
         };
-        let task = task::spawn_isolated(work, move || panicked.close("a bug in the client".into()));
+        let task =
+            task::spawn_isolated(work, move || panicked.close("internal client error".into()));
         Self(Arc::new(Inner { shared, task }))
     }
 
@@ -218,7 +219,7 @@ impl Connection {
                         api: R::KEY,
                         after,
                     };
-                    shared.close(format!("{} was not answered in time", R::KEY));
+                    shared.close(format!("a {} request timed out", R::KEY));
                     Err(error)
                 }
             }

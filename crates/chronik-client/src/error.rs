@@ -235,26 +235,23 @@ impl fmt::Display for ClientError {
             Self::Connect { addr, message, .. } => write!(f, "cannot connect to {addr}: {message}"),
             Self::Closed { addr, reason } => write!(f, "connection to {addr} closed: {reason}"),
             Self::TimedOut { addr, api, after } => {
-                write!(f, "{addr} did not answer {api} within {after:?}")
+                write!(f, "{api} request to {addr} timed out after {after:?}")
             }
             Self::Version { addr, api, offered } => match offered {
                 Some(range) => write!(
                     f,
-                    "{addr} speaks {api} in versions {} to {} only",
+                    "{addr} supports only {api} versions {} to {}",
                     range.start(),
                     range.end()
                 ),
-                None => write!(f, "{addr} does not offer {api}"),
+                None => write!(f, "{addr} does not support {api}"),
             },
-            Self::Encode { api, error } => write!(f, "cannot write {api}: {error}"),
+            Self::Encode { api, error } => write!(f, "cannot encode the {api} request: {error}"),
             Self::Malformed { addr, api, error } => {
-                write!(
-                    f,
-                    "{addr} answered {api} with something unreadable: {error}"
-                )
+                write!(f, "cannot decode the {api} response from {addr}: {error}")
             }
             Self::Incomplete { api, subject } => {
-                write!(f, "the answer to {api} does not mention {subject}")
+                write!(f, "the {api} response does not include {subject}")
             }
             Self::Refused {
                 api,
@@ -264,9 +261,9 @@ impl fmt::Display for ClientError {
             } => {
                 write!(f, "{api}")?;
                 if !subject.is_empty() {
-                    write!(f, " of {subject}")?;
+                    write!(f, " for {subject}")?;
                 }
-                write!(f, " refused: {code}")?;
+                write!(f, " failed: {code}")?;
                 message.iter().try_for_each(|text| write!(f, " ({text})"))
             }
             Self::UnknownTopic(topic) => write!(f, "topic {topic} does not exist"),
@@ -276,16 +273,16 @@ impl fmt::Display for ClientError {
                 count,
             } => write!(
                 f,
-                "topic {topic} has no partition {partition}; its {count} partitions count from 0"
+                "topic {topic} has no partition {partition}; it has {count} partitions, numbered from 0"
             ),
             Self::NoLeader { topic, partition } => {
-                write!(f, "{topic}-{partition} has no leader at the moment")
+                write!(f, "{topic}-{partition} currently has no leader")
             }
             Self::OffsetOutOfRange {
                 topic,
                 partition,
                 offset,
-            } => write!(f, "{topic}-{partition} does not hold offset {offset}"),
+            } => write!(f, "offset {offset} is out of range for {topic}-{partition}"),
             Self::Batch {
                 topic,
                 partition,
@@ -297,7 +294,7 @@ impl fmt::Display for ClientError {
             ),
             Self::GaveUp { after, last } => write!(f, "gave up after {after:.1?}: {last}"),
             Self::EarlierFailed => f.write_str("an earlier record of the partition failed"),
-            Self::Stopped => f.write_str("the producer was dropped"),
+            Self::Stopped => f.write_str("the producer was closed before the record was sent"),
         }
     }
 }

@@ -143,7 +143,7 @@ pub struct SendError {
 impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unsure = if self.maybe_written {
-            "; it may have been written all the same"
+            "; the record may still have been written"
         } else {
             ""
         };
@@ -209,10 +209,12 @@ impl Producer {
     /// Starts a producer; an idempotent one asks for its id now.
     pub async fn new(client: Client, options: ProducerOptions) -> Result<Self, ClientError> {
         if options.idempotent && options.acks != Acks::All {
-            return Err(ClientError::Options("idempotence needs acks=all"));
+            return Err(ClientError::Options("idempotence requires acks=all"));
         }
         if !(1..=5).contains(&options.in_flight) {
-            return Err(ClientError::Options("1 to 5 batches may be in flight"));
+            return Err(ClientError::Options(
+                "the number of in-flight batches must be from 1 to 5",
+            ));
         }
         let identity = match options.idempotent {
             true => Some(client.init_producer_id().await?),

@@ -220,57 +220,78 @@ pub enum Effect {
 
 /// Why configurations have no effect, by the word that the tables use.
 const REASONS: &[(&str, &str)] = &[
-    ("acls", "there are no ACLs and tokens yet"),
+    ("acls", "ACLs and delegation tokens are not supported yet"),
     (
         "authorization",
-        "there is no authorization yet, and whoever reaches the node may read and change everything",
+        "authorization is not supported yet, so any client that can connect has full access",
     ),
     (
         "cluster",
-        "nodes talk to each other with sizes and timings of their own",
+        "replication and inter-broker requests use built-in sizes and timeouts",
     ),
     (
         "connections",
-        "connections are limited by the memory they take",
+        "connections are limited by chronik.memory.budget.bytes",
     ),
-    ("deletion", "the files of deleted segments go at once"),
+    (
+        "deletion",
+        "deleted segment files are removed immediately, except that a file being sent to a client waits up to a minute",
+    ),
     (
         "durability",
-        "chronik.durability says what an acknowledgement promises, and the journal syncs accordingly",
+        "flushing (fsync) is controlled by chronik.durability",
     ),
-    ("fixed", "there is one way to do this, without a knob"),
+    ("fixed", "this is not configurable in Chronik"),
     (
         "formation",
-        "every node has both roles: `chronik start --voters` forms a cluster",
+        "every node is both broker and controller; form a cluster with `chronik start --voters`",
     ),
-    ("groups", "groups have the classic protocol only so far"),
+    (
+        "groups",
+        "only the classic group protocol is supported so far",
+    ),
     (
         "journal",
-        "appends wait for the journal, whose files are allocated in full",
+        "appends are synced through the journal, whose files are always preallocated",
     ),
-    ("lz4", "lz4 packs alike at every level"),
+    ("log-dirs", "use log.dirs"),
+    ("lz4", "the lz4 compressor has a single level"),
     (
         "memory",
         "requests are limited by chronik.memory.budget.bytes",
     ),
-    ("metrics", "metrics are offered at /metrics"),
-    ("plugins", "no Java classes are loaded"),
-    ("quorum", "the metadata log is Raft with timings of its own"),
-    ("quotas", "there are no quotas and throttles yet"),
-    ("sasl", "there is no SASL yet"),
-    ("share", "there are no share groups yet"),
-    ("sockets", "the system sizes buffers and queues of sockets"),
-    ("streams", "there are no streams groups yet"),
+    (
+        "metrics",
+        "metrics are served in Prometheus format at /metrics",
+    ),
+    ("node-id", "use node.id"),
+    ("plugins", "Java plugins are not supported"),
+    (
+        "quorum",
+        "the metadata quorum uses built-in limits, and timeouts derived from chronik.quorum.round.trip.max.ms",
+    ),
+    (
+        "quotas",
+        "quotas and replication throttles are not supported yet",
+    ),
+    ("sasl", "SASL is not supported yet"),
+    ("share", "share groups are not supported yet"),
+    ("shutdown", "controlled shutdown is always enabled"),
+    (
+        "sockets",
+        "the operating system sizes socket buffers, and the listen backlog is fixed",
+    ),
+    ("streams", "streams groups are not supported yet"),
     (
         "threads",
-        "one runtime serves everything, with a thread for each core",
+        "all work shares one thread pool with a thread per CPU core",
     ),
-    ("tiering", "there is no tiered storage"),
-    ("tls", "there is no TLS yet"),
-    ("txn", "there are no transactions yet"),
+    ("tiering", "tiered storage is not supported"),
+    ("tls", "TLS is not supported yet"),
+    ("txn", "transactions are not supported yet"),
     (
         "units",
-        "set the name that ends in .ms; `chronik config import` converts",
+        "use the equivalent setting in milliseconds (.ms); `chronik config import` converts it",
     ),
 ];
 
@@ -287,12 +308,12 @@ impl Effect {
         }
     }
 
-    /// The effect in words, for reference pages.
+    /// The effect as a phrase for messages.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {
-            Self::Dynamic => "at once",
-            Self::AtStart => "from the node's settings, at start",
+            Self::Dynamic => "takes effect immediately",
+            Self::AtStart => "read from the node's configuration at startup",
             Self::None(reason) => reason,
         }
     }

@@ -11,6 +11,8 @@ mod log;
 mod output;
 mod produce;
 mod record_json;
+#[cfg(test)]
+mod reference;
 mod start;
 mod time;
 mod topic;
@@ -41,12 +43,20 @@ impl Failure {
 }
 
 const ABOUT: &str =
-    "Event streaming that speaks the Apache Kafka protocol: one binary, durable by default.";
+    "An event streaming server compatible with Apache Kafka: one binary, durable by default.";
 
-const EXIT_CODES: &str = "Exit codes: 0 stopped as asked; 1 failure; 2 wrong command line or configuration; \
-3 data directory locked, foreign, newer, read-only or damaged; 4 address in use; \
-5 a write or sync of journal, log or metadata failed; 6 internal error; \
-7 another process has this node's place, or the node was removed from the cluster.";
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  success, or clean shutdown
+  1  any other failure
+  2  invalid command line or configuration
+  3  the data directory is locked, read-only or corrupt, belongs to another
+     node or cluster, or has a newer format
+  4  a listener address is in use or cannot be bound
+  5  a write or fsync of the journal, a partition log or the metadata log failed
+  6  internal error
+  7  another process is registered with this node.id, or the node was removed
+     from the cluster";
 
 fn version() -> &'static str {
     const_format_version()

@@ -57,7 +57,7 @@ pub(crate) fn raise_open_files() {
             maximum: limit.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(event = "open_files_limited", %error, "cannot raise the limit of open files");
+            tracing::warn!(event = "open_files_limited", %error, "cannot raise the open file limit (RLIMIT_NOFILE)");
         }
     }
 }

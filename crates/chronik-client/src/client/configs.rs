@@ -231,7 +231,7 @@ impl Client {
             api: R::KEY,
             subject: node.to_string(),
             code: ErrorCode::BrokerIdNotRegistered,
-            message: Some(format!("there is no broker {node}")),
+            message: Some(format!("broker {node} does not exist")),
         })?;
         let mut retry = self.retry();
         loop {

@@ -20,13 +20,13 @@ pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) ->
             Err(reason) => return reason,
         };
         let Some(id) = frame.first_chunk::<4>() else {
-            return format!("an answer of {} bytes", frame.len());
+            return format!("truncated response of {} bytes", frame.len());
         };
         let id = i32::from_be_bytes(*id);
         match shared.take(id) {
             // A caller that went away leaves its answer to nobody.
             Some(answer) => drop(answer.send(Ok(frame))),
-            None => return format!("an answer to request {id}, which was not asked"),
+            None => return format!("response with unknown correlation ID {id}"),
         }
     }
 }
@@ -35,19 +35,19 @@ async fn frame(reader: &mut (impl AsyncRead + Unpin), max: usize) -> Result<Byte
     let size = match reader.read_i32().await {
         Ok(size) => size,
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-            return Err("the other side closed it".into());
+            return Err("the broker disconnected".into());
         }
         Err(error) => return Err(error.to_string()),
     };
     let size = usize::try_from(size)
         .ok()
         .filter(|size| *size <= max)
-        .ok_or_else(|| format!("an answer of {size} bytes, at most {max} are allowed"))?;
+        .ok_or_else(|| format!("invalid response size of {size} bytes (the limit is {max})"))?;
     let mut frame = BytesMut::with_capacity(size.min(RESERVED_MAX));
     while frame.len() < size {
         let left = u64::try_from(size - frame.len()).unwrap_or(u64::MAX);
         match (&mut *reader).take(left).read_buf(&mut frame).await {
-            Ok(0) => return Err("the other side closed it within an answer".into()),
+            Ok(0) => return Err("the broker disconnected in the middle of a response".into()),
             Ok(_) => {}
             Err(error) => return Err(error.to_string()),
         }

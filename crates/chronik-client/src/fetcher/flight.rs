@@ -96,7 +96,7 @@ impl Fetcher {
             // Every cursor is done, under way or hungry, and the hungry ones were sent for.
             return Err(ClientError::Incomplete {
                 api: ApiKey::Fetch,
-                subject: "anything to read".into(),
+                subject: "any requested partition".into(),
             });
         }
         Ok(())

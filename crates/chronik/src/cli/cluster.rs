@@ -23,7 +23,7 @@ use super::{Failure, Outcome};
 /// The commands about the cluster itself.
 pub(super) fn command() -> Command {
     Command::new("cluster")
-        .about("Show how the cluster is, and elect leaders of partitions")
+        .about("Check cluster health and run leader elections")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(status::command())
@@ -52,7 +52,12 @@ where
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|e| Failure::new(ExitCode::Failure, format!("cannot start threads: {e}")))?;
+        .map_err(|e| {
+            Failure::new(
+                ExitCode::Failure,
+                format!("cannot start the worker threads: {e}"),
+            )
+        })?;
     let outcome = runtime.block_on(command);
     // A thread may still wait for standard input.
     runtime.shutdown_background();
@@ -78,7 +83,7 @@ fn explain_at(addresses: &[String], error: &ClientError) -> Failure {
 fn words_at(addresses: &[String], error: &ClientError) -> String {
     match (error.root(), addresses) {
         (ClientError::Connect { .. }, [others @ .., last]) if !others.is_empty() => format!(
-            "no node of the cluster can be reached at {} or {last}: start them, or name others with --bootstrap HOST:PORT,HOST:PORT",
+            "cannot reach a broker at {} or {last}: start them, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT",
             others.join(", ")
         ),
         _ => words(error),
@@ -108,7 +113,7 @@ fn mistyped<'a>(topic: &str, known: impl Iterator<Item = &'a str>) -> String {
         Some(near) => format!("did you mean {near}? "),
         None => String::new(),
     };
-    format!("topic {topic} does not exist: {advice}`chronik topic list` shows those that do")
+    format!("topic {topic} does not exist: {advice}`chronik topic list` lists the topics")
 }
 
 /// The topic that is missing, if that is the error.
@@ -136,14 +141,14 @@ pub(super) fn words(error: &ClientError) -> String {
             if *kind == std::io::ErrorKind::ConnectionRefused =>
         {
             format!(
-                "nothing listens on {addr}: start that node, or name others of its cluster with --bootstrap HOST:PORT,HOST:PORT"
+                "connection refused by {addr}: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT"
             )
         }
         ClientError::Connect { addr, message, .. } => format!(
-            "cannot reach {addr}: {message}; pass --bootstrap HOST:PORT of a node that can be reached from here"
+            "cannot reach {addr}: {message}; pass a reachable broker with --bootstrap HOST:PORT"
         ),
         ClientError::Refused { subject, code, .. } if *code == ErrorCode::TopicAlreadyExists => {
-            format!("topic {subject} exists already; with --if-not-exists that is fine")
+            format!("topic {subject} already exists; pass --if-not-exists to ignore this")
         }
         // The server's own words say what is wrong with what was asked for.
         ClientError::Refused {
@@ -152,18 +157,18 @@ pub(super) fn words(error: &ClientError) -> String {
             ..
         } if !code.is_retriable() => format!("{message} ({code})"),
         ClientError::Refused { code, .. } if *code == ErrorCode::MessageTooLarge => format!(
-            "a batch is larger than the topic allows ({code}): raise its max.message.bytes with `chronik topic alter`"
+            "the record batch is larger than the topic allows ({code}): raise its max.message.bytes with `chronik topic alter`"
         ),
         ClientError::OffsetOutOfRange {
             topic,
             partition,
             offset,
         } => format!(
-            "{topic}-{partition} does not hold offset {offset}: `chronik topic describe {topic}` shows what it holds"
+            "offset {offset} is out of range for {topic}-{partition}: `chronik topic describe {topic}` shows the start and end offsets"
         ),
         ClientError::Closed { addr, .. } if matches!(error, ClientError::Closed { .. }) => {
             format!(
-                "{error}; a node that still waits for others of its cluster does that, and its log says for whom; or is {addr} no Kafka listener?"
+                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a Kafka listener"
             )
         }
         _ => error.to_string(),
@@ -181,7 +186,7 @@ mod tests {
             kind: std::io::ErrorKind::ConnectionRefused,
             message: "refused".into(),
         };
-        let expected = "nothing listens on h:1: start that node, or name others of its cluster with --bootstrap HOST:PORT,HOST:PORT";
+        let expected = "connection refused by h:1: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT";
         assert_eq!(words(&error), expected);
         let after_a_while = ClientError::GaveUp {
             after: std::time::Duration::from_secs(30),
@@ -214,11 +219,11 @@ mod tests {
         let known = ["orders", "payments"];
         assert_eq!(
             mistyped("order", known.into_iter()),
-            "topic order does not exist: did you mean orders? `chronik topic list` shows those that do"
+            "topic order does not exist: did you mean orders? `chronik topic list` lists the topics"
         );
         assert_eq!(
             mistyped("nope", known.into_iter()),
-            "topic nope does not exist: `chronik topic list` shows those that do"
+            "topic nope does not exist: `chronik topic list` lists the topics"
         );
     }
 }

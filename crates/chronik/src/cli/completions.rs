@@ -7,12 +7,12 @@ use super::Outcome;
 
 pub(super) fn command() -> Command {
     Command::new("completions")
-        .about("Print a completion script for a shell")
+        .about("Print a shell completion script")
         .arg(
             Arg::new("shell")
                 .required(true)
                 .value_parser(value_parser!(Shell))
-                .help("bash, zsh, fish, elvish or powershell"),
+                .help("Shell to generate the script for"),
         )
 }
 

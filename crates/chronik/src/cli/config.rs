@@ -22,18 +22,18 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("reference")
-                .about("List every setting: name, flag, variable, default and meaning"),
+                .about("List all node settings with flag, environment variable, type, default and description"),
         )
         .subcommand(with_settings(
             Command::new("check")
-                .about("Check a TOML file, and say what a node would do with it")
+                .about("Validate a configuration file and summarise how the node would start")
                 .after_help(
-                    "CHRONIK_* variables and the flags of `chronik start` count as they do there.",
+                    "Flags and CHRONIK_* environment variables override the file, as in `chronik start`.",
                 )
                 .arg(
                     Arg::new("FILE")
                         .value_hint(ValueHint::FilePath)
-                        .required(true),
+                        .required(true).help("TOML configuration file"),
                 ),
         ))
         .subcommand(cluster_wide::describe_command())
@@ -52,10 +52,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
             let found = given::read(Some(Path::new(path)), args)?;
             let mut out = Output::new();
-            out.line(&format!("{path}: {} settings, all good", found.in_file))?;
+            out.line(&format!("{path}: {} settings, valid", found.in_file))?;
             out.bytes(in_words::of(&found.config).as_bytes())?;
             for remark in found.remarks {
-                out.line(&format!("Better: {remark}"))?;
+                out.line(&format!("Warning: {remark}"))?;
             }
             out.flush()
         }
@@ -75,7 +75,7 @@ fn reference() -> String {
             |flag| format!("--{flag} {}", setting.value_name),
         );
         let default = match setting.default {
-            "" if setting.doc.contains("Default: ") => "chosen at start",
+            "" if setting.doc.contains("Default: ") => "computed at startup",
             "" => "none",
             default => default,
         };

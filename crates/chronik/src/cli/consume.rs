@@ -29,40 +29,40 @@ pub(super) fn command() -> Command {
             .help(help)
     };
     Command::new("consume")
-        .about("Print the records of a topic")
+        .about("Print the records of a topic, without joining a consumer group")
         .after_help(
-            "Without a start it prints what comes from now on; with one it stops at the end. Examples:\n  \
-             chronik consume orders                                 what comes from now on\n  \
-             chronik consume orders --from-beginning                everything there is, then stop\n  \
-             chronik consume orders --from -15m --to -5m --json     ten minutes as JSON\n  \
+            "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
+             chronik consume orders                                 new records, until interrupted\n  \
+             chronik consume orders --from-beginning                all records, then exit\n  \
+             chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
-             --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D the same as RFC 3339, \
-             %k key, %v value, %h headers, %% a percent sign; \\n, \\t, \\0, \\\\.\n\
-             Exit codes: 0 all that was asked for was printed; 1 it was not, or not in time.",
+             --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D timestamp as RFC 3339, \
+             %k key, %v value, %h headers, %% a percent sign; escapes \\n, \\t, \\0, \\\\.\n\
+             Exit codes: 0 all requested records were printed; 1 an error, too few records, or a timeout.",
         )
-        .arg(Arg::new("TOPIC").required(true))
+        .arg(Arg::new("TOPIC").required(true).help("Topic to consume from"))
         .arg(
             Arg::new("partition")
                 .long("partition")
                 .value_name("N")
                 .action(ArgAction::Append)
                 .value_parser(value_parser!(i32).range(0..))
-                .help("Only this partition; repeatable"),
+                .help("Consume only this partition; repeatable"),
         )
-        .arg(flag("from-beginning", "Start at the first record there is"))
+        .arg(flag("from-beginning", "Start at the earliest offset"))
         .arg(
             Arg::new("offset")
                 .long("offset")
                 .value_name("N|earliest|latest")
                 .value_parser(parse_offset)
-                .help("Start at this offset, in every partition that is read"),
+                .help("Start at this offset in each partition"),
         )
         .arg(
             Arg::new("from")
                 .long("from")
                 .value_name("TIME")
                 .allow_hyphen_values(true)
-                .help("Start at the first record that is not older: 2026-11-21T16:00:00Z, -15m, now"),
+                .help("Start at the first record at or after TIME: 2026-11-21T16:00:00Z, -15m, now"),
         )
         .group(ArgGroup::new("start").args(["from-beginning", "offset", "from"]))
         .arg(
@@ -72,25 +72,25 @@ pub(super) fn command() -> Command {
                 .allow_hyphen_values(true)
                 .conflicts_with("follow")
                 .requires("start")
-                .help("Stop before the first record that is not older, or at the end"),
+                .help("Stop before the first record at or after TIME, or at the end of the partition"),
         )
         .arg(
             Arg::new("count")
                 .long("count")
                 .value_name("N")
                 .value_parser(value_parser!(u64).range(1..))
-                .help("Stop after this many records; fewer are a failure"),
+                .help("Stop after N records; fail if there are fewer"),
         )
         .arg(
             Arg::new("timeout")
                 .long("timeout")
                 .value_name("DURATION")
                 .value_parser(parse_duration)
-                .help("Stop after this time, such as 5s; with --count also wait that long for records to come"),
+                .help("Stop after this time, such as 5s; with --count, wait up to this long for new records"),
         )
-        .arg(flag("follow", "Do not stop at the end: wait for more"))
+        .arg(flag("follow", "Keep waiting for new records at the end of the topic"))
         .arg(
-            flag("json", "Print a line of JSON for each record")
+            flag("json", "Print each record as one line of JSON")
                 .conflicts_with_all(["format", "fields"]),
         )
         .arg(
@@ -99,9 +99,9 @@ pub(super) fn command() -> Command {
                 .value_name("TEXT")
                 .value_parser(Format::parse)
                 .conflicts_with("fields")
-                .help("Print each record like this; see below"),
+                .help("Output format of each record; see the placeholders below"),
         )
-        .arg(flag("show-timestamp", "Print the time before the value"))
+        .arg(flag("show-timestamp", "Print the timestamp before the value"))
         .arg(flag("show-partition", "Print the partition before the value"))
         .arg(flag("show-offset", "Print the offset before the value"))
         .arg(flag("show-key", "Print the key before the value"))
@@ -122,7 +122,7 @@ pub(super) fn command() -> Command {
                 .long("null-value")
                 .value_name("TEXT")
                 .default_value("null")
-                .help("What stands for a key or value that is null"),
+                .help("Text to print for a null key or value"),
         )
         .arg(cluster::bootstrap())
 }
@@ -137,7 +137,7 @@ fn parse_offset(text: &str) -> Result<Start, String> {
             .and_then(|n| i64::try_from(n).ok())
         {
             Some(offset) => Ok(Start::Offset(Offset::new(offset))),
-            None => Err("write a number from 0, earliest or latest".to_owned()),
+            None => Err("expected a non-negative offset, earliest or latest".to_owned()),
         },
     }
 }
@@ -245,14 +245,16 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     };
     match in_time {
         Some(Err(failure)) => Err(failure),
-        Some(Ok(())) => enough(&plan, printed, "before the end"),
+        Some(Ok(())) => enough(&plan, printed, "before the end of the topic"),
         // Whoever follows for a while gets what they asked for.
         None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
         None => {
             let timeout = plan.timeout.unwrap_or_default();
             let limit = format!("within {timeout:?}");
             enough(&plan, printed, &limit)?;
-            let text = format!("the end was not reached {limit}; {printed} records were printed");
+            let text = format!(
+                "the end of the topic was not reached {limit}; {printed} records were printed"
+            );
             Err(Failure::new(ExitCode::Failure, text))
         }
     }
@@ -262,7 +264,7 @@ fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     match plan.count {
         Some(count) if printed < count => Err(Failure::new(
             ExitCode::Failure,
-            format!("only {printed} of {count} records {limit}"),
+            format!("received only {printed} of {count} records {limit}"),
         )),
         _ => Ok(()),
     }
@@ -322,7 +324,7 @@ async fn ranges(
         return Err(Failure::new(
             ExitCode::Failure,
             format!(
-                "topic {topic} has no partition {missing}; its {count} partitions count from 0"
+                "topic {topic} has no partition {missing}; it has {count} partitions, numbered from 0"
             ),
         ));
     }
@@ -405,8 +407,11 @@ mod tests {
     fn too_few_records_are_told_with_their_number() {
         let args = parse(&["--from-beginning", "--count", "3"]).unwrap();
         let plan = Plan::new(&args, NOW).unwrap();
-        let failure = enough(&plan, 2, "before the end").unwrap_err();
-        assert_eq!(failure.message, "only 2 of 3 records before the end");
-        assert!(enough(&plan, 3, "before the end").is_ok());
+        let failure = enough(&plan, 2, "before the end of the topic").unwrap_err();
+        assert_eq!(
+            failure.message,
+            "received only 2 of 3 records before the end of the topic"
+        );
+        assert!(enough(&plan, 3, "before the end of the topic").is_ok());
     }
 }

@@ -69,8 +69,8 @@ impl Format {
                 Some('k') => Field::Key,
                 Some('v') => Field::Value,
                 Some('h') => Field::Headers,
-                Some(other) => return Err(format!("%{other} means nothing; see --help")),
-                None => return Err("a single % at the end; write %%".to_owned()),
+                Some(other) => return Err(format!("unknown placeholder %{other}; see --help")),
+                None => return Err("trailing %; use %% for a percent sign".to_owned()),
             };
             parts.push(Part::Text(unescape(&plain)?.into_bytes()));
             plain.clear();
@@ -136,10 +136,10 @@ pub(super) fn unescape(text: &str) -> Result<String, String> {
             Some('\\') => '\\',
             Some(other) => {
                 return Err(format!(
-                    "\\{other} means nothing; write \\\\ for a backslash"
+                    "unknown escape \\{other}; use \\\\ for a backslash"
                 ));
             }
-            None => return Err("a single \\ at the end; write \\\\".to_owned()),
+            None => return Err("trailing \\; use \\\\ for a backslash".to_owned()),
         });
     }
     Ok(plain)

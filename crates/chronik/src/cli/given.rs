@@ -39,7 +39,7 @@ pub(super) fn file_option() -> Arg {
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)
         .env("CHRONIK_CONFIG")
-        .help("TOML file with settings under Kafka's names")
+        .help("TOML configuration file; the keys are the setting names")
 }
 
 /// Adds the flag of every setting that has one.
@@ -142,7 +142,7 @@ fn from_environment() -> Result<Given, Failure> {
             continue;
         }
         let name = names.get(&variable).ok_or_else(|| {
-            usage(format!("the environment variable {variable} names no setting; `chronik config reference` lists them"))
+            usage(format!("unknown environment variable {variable}; `chronik config reference` lists the valid ones"))
         })?;
         given.push(((*name).to_owned(), value, Source::Environment));
     }
@@ -156,7 +156,7 @@ fn from_file(path: &Path) -> Result<Given, Failure> {
         .map_err(|error| usage(format!("cannot read {shown}: {error}")))?;
     let is_kafkas = || {
         usage(format!(
-            "{shown}: this is a Kafka properties file: use `chronik config import {shown}`, which prints it as TOML"
+            "{shown}: this is a Kafka properties file: convert it to TOML with `chronik config import {shown}`"
         ))
     };
     if path.extension().is_some_and(|end| end == "properties") {
@@ -211,12 +211,10 @@ fn flatten(prefix: &str, table: &toml::Table, given: &mut Given) -> Result<(), S
                 .iter()
                 .map(|item| item.as_str().map(str::to_owned))
                 .collect::<Option<Vec<_>>>()
-                .ok_or_else(|| format!("{name}: a list holds texts only"))?
+                .ok_or_else(|| format!("{name}: an array must contain only strings"))?
                 .join(","),
             toml::Value::Float(_) | toml::Value::Datetime(_) => {
-                return Err(format!(
-                    "{name}: must be a text, a whole number or true/false"
-                ));
+                return Err(format!("{name}: must be a string, an integer or a boolean"));
             }
         };
         given.push((name, text, Source::File));
@@ -239,16 +237,15 @@ fn read_secret(config: &mut NodeConfig) -> Result<Option<String>, Failure> {
     };
     let (bytes, mode) = read().map_err(|error| {
         usage(format!(
-            "cannot read the cluster's secret, {shown}: {error}"
+            "cannot read the cluster secret file {shown}: {error}"
         ))
     })?;
     config
         .take_secret(&bytes)
-        .map_err(|problem| usage(format!("the cluster's secret, {shown}, {problem}")))?;
+        .map_err(|problem| usage(format!("the cluster secret in {shown} {problem}")))?;
     let is_open = mode & 0o004 != 0;
-    Ok(is_open.then(|| {
-        format!("every user of this machine can read the cluster's secret; chmod 600 {shown}")
-    }))
+    Ok(is_open
+        .then(|| format!("the cluster secret file is world-readable; run `chmod 600 {shown}`")))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("list")
-                .about("List the groups")
+                .about("List consumer groups")
                 .arg(json_flag())
                 .arg(cluster::bootstrap()),
         )
@@ -29,8 +29,13 @@ pub(super) fn command() -> Command {
         .subcommand(reset::command())
         .subcommand(
             Command::new("delete")
-                .about("Delete groups without members, with what they committed")
-                .arg(Arg::new("NAME").num_args(1..).required(true))
+                .about("Delete empty groups and their committed offsets")
+                .arg(
+                    Arg::new("NAME")
+                        .num_args(1..)
+                        .required(true)
+                        .help("Groups to delete"),
+                )
                 .arg(cluster::bootstrap()),
         )
 }
@@ -72,7 +77,7 @@ async fn list(args: &ArgMatches) -> Outcome {
         });
         out.json(&groups.collect::<Vec<_>>())?;
     } else if groups.is_empty() {
-        out.line("no groups; a consumer with a group.id makes one")?;
+        out.line("no groups; a group is created when a consumer with a group.id connects")?;
     } else {
         let or_dash = |text: String| {
             if text.is_empty() {
@@ -102,7 +107,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
         match client.delete_group(name).await {
             Ok(()) => out.line(&format!("deleted group {name}"))?,
             Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => failures.push(format!(
-                "group {name} has members: stop them first (`chronik group describe {name}` shows them)"
+                "group {name} has active members: stop them first (`chronik group describe {name}` lists them)"
             )),
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                 failures.push(missing(name));
@@ -118,5 +123,5 @@ async fn delete(args: &ArgMatches) -> Outcome {
 }
 
 fn missing(group: &str) -> String {
-    format!("group {group} does not exist: `chronik group list` shows those that do")
+    format!("group {group} does not exist: `chronik group list` lists the groups")
 }

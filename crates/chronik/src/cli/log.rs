@@ -14,21 +14,21 @@ pub(super) fn command() -> Command {
     let path = || {
         Arg::new("PATH")
             .required(true)
-            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory of them")
+            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory containing such files")
     };
     Command::new("log")
-        .about("Look into the log files of a stopped node; nothing is changed")
+        .about("Inspect the log segments and journal of a stopped node (read-only)")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
             Command::new("dump")
-                .about("Print a line for every batch, entry and record")
+                .about("Print one line per record batch, index entry and journal record")
                 .arg(path()),
         )
         .subcommand(
             Command::new("check")
-                .about("Check every checksum and order; name the first bad byte of each file")
-                .after_help("Exit codes: 0 no damage; 3 damage.")
+                .about("Verify checksums and ordering; report the first corrupt byte of each file")
+                .after_help("Exit codes: 0 no corruption found; 3 at least one file is corrupt.")
                 .arg(path()),
         )
 }
@@ -56,7 +56,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         0 => Ok(()),
         count => Err(Failure::new(
             ExitCode::DataDirectory,
-            format!("{path}: {count} damaged files"),
+            format!("{path}: {count} corrupt files"),
         )),
     }
 }
@@ -83,7 +83,7 @@ fn look(path: &Path, mut line: impl FnMut(&str) -> Outcome) -> Result<Inspection
         return Err(Failure::new(
             ExitCode::Failure,
             format!(
-                "{shown} holds no log files: name a partition's directory, a journal or a file"
+                "{shown} contains no log files: pass a partition directory, the journal directory or a file"
             ),
         ));
     }
@@ -102,7 +102,7 @@ mod tests {
     fn a_path_without_log_files_says_so() {
         let dir = tempfile::tempdir().unwrap();
         let failure = silent(dir.path()).unwrap_err();
-        assert!(failure.message.contains("holds no log files"));
+        assert!(failure.message.contains("contains no log files"));
         let failure = silent(&dir.path().join("missing")).unwrap_err();
         assert!(failure.message.contains("cannot read"));
     }

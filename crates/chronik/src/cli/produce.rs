@@ -26,38 +26,38 @@ use input::{Input, LineFormat, Piece, Place};
 
 pub(super) fn command() -> Command {
     Command::new("produce")
-        .about("Write lines of standard input, files or JSON as records")
+        .about("Produce records from standard input (text or JSON lines) or from files")
         .after_help(
-            "Each line is a record. Examples:\n  \
+            "Each input line becomes one record. Examples:\n  \
              echo hello | chronik produce greetings\n  \
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
              chronik consume a --from-beginning --json | chronik produce b --json\n\
-             A line of JSON: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
-             all are optional, and key_base64 and value_base64 are for bytes that are no text.\n\
-             Exit codes: 0 everything was acknowledged; 1 something was not, and the message says from which line on.",
+             JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
+             all fields are optional. Use key_base64 and value_base64 for binary data.\n\
+             Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
         )
-        .arg(Arg::new("TOPIC").required(true))
+        .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and auto.create.topics.enable is true"))
         .arg(
             Arg::new("key-separator")
                 .long("key-separator")
                 .value_name("TEXT")
                 .value_parser(|text: &str| unescape(text))
                 .conflicts_with_all(["json", "file"])
-                .help("What ends the key in each line; a line without it is an error"),
+                .help("Separator between key and value in each line; a line without it is an error"),
         )
         .arg(
             Arg::new("key")
                 .long("key")
                 .value_name("TEXT")
                 .conflicts_with_all(["json", "key-separator"])
-                .help("The key of every record"),
+                .help("Key for all records"),
         )
         .arg(
             Arg::new("partition")
                 .long("partition")
                 .value_name("N")
                 .value_parser(value_parser!(i32).range(0..))
-                .help("The partition [default: the key decides as in Kafka; without one they take turns]"),
+                .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread over the partitions]"),
         )
         .arg(
             Arg::new("compression")
@@ -65,7 +65,7 @@ pub(super) fn command() -> Command {
                 .value_name("CODEC")
                 .default_value("none")
                 .value_parser(["none", "gzip", "snappy", "lz4", "zstd"])
-                .help("How batches are compressed"),
+                .help("Compression codec for record batches"),
         )
         .arg(
             Arg::new("acks")
@@ -73,7 +73,7 @@ pub(super) fn command() -> Command {
                 .value_name("0|1|all")
                 .default_value("all")
                 .value_parser(["0", "1", "all"])
-                .help("Who must have a record: nobody, the leader, all in-sync replicas"),
+                .help("Required acknowledgements: 0 (none), 1 (the leader) or all (every replica in the ISR)"),
         )
         .arg(
             Arg::new("file")
@@ -81,20 +81,20 @@ pub(super) fn command() -> Command {
                 .value_name("PATH")
                 .action(ArgAction::Append)
                 .conflicts_with("json")
-                .help("Write this whole file as one record, instead of lines; repeatable"),
+                .help("Produce this whole file as one record instead of reading standard input; repeatable"),
         )
         .arg(
             Arg::new("json")
                 .long("json")
                 .action(ArgAction::SetTrue)
-                .help("Lines are JSON, as `chronik consume --json` prints them"),
+                .help("Read JSON lines, in the format of `chronik consume --json`"),
         )
         .arg(
             Arg::new("null-value")
                 .long("null-value")
                 .value_name("TEXT")
                 .conflicts_with_all(["json", "file"])
-                .help("A value that is this text is null, which deletes its key where the topic is compacted"),
+                .help("Produce a null value (a tombstone, in a compacted topic) when the value equals TEXT"),
         )
         .arg(
             Arg::new("header")
@@ -102,7 +102,7 @@ pub(super) fn command() -> Command {
                 .value_name("NAME=VALUE")
                 .action(ArgAction::Append)
                 .value_parser(parse_header)
-                .help("A header of every record; repeatable"),
+                .help("Header to add to every record; repeatable"),
         )
         .arg(
             Arg::new("timeout")
@@ -110,13 +110,13 @@ pub(super) fn command() -> Command {
                 .value_name("DURATION")
                 .default_value("30s")
                 .value_parser(parse_duration)
-                .help("How long a record is tried before it has failed"),
+                .help("Delivery timeout of each record, including retries"),
         )
         .arg(cluster::bootstrap())
 }
 
 fn parse_header(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -253,7 +253,10 @@ async fn produce(args: &ArgMatches) -> Outcome {
     }
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
-        Failure::new(ExitCode::Internal, format!("collecting results: {error}"))
+        Failure::new(
+            ExitCode::Internal,
+            format!("cannot collect the delivery results: {error}"),
+        )
     })?;
     if let Some((place, reason)) = stopped {
         summary.fail(place, reason);
@@ -273,7 +276,7 @@ async fn collect(
             Err(error) => {
                 failed.store(true, Ordering::Relaxed);
                 let unsure = if error.maybe_written {
-                    "; it may have been written all the same"
+                    "; the record may still have been written"
                 } else {
                     ""
                 };
@@ -293,13 +296,13 @@ fn report(summary: Summary) -> Outcome {
     match first {
         None => {
             if std::io::stderr().is_terminal() {
-                eprintln!("{acknowledged} records written");
+                eprintln!("{acknowledged} records produced");
             }
             Ok(())
         }
         Some((place, reason)) => Err(Failure::new(
             ExitCode::Failure,
-            format!("{place}: {reason} ({acknowledged} records acknowledged, {failed} not)"),
+            format!("{place}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
         )),
     }
 }
@@ -417,7 +420,7 @@ mod tests {
         let failure = report(summary).unwrap_err();
         assert_eq!(
             failure.message,
-            "line 6: too large (5 records acknowledged, 2 not)"
+            "line 6: too large (5 records acknowledged, 2 failed)"
         );
     }
 }

@@ -15,10 +15,10 @@ use crate::{logging, os};
 
 pub(super) fn command() -> Command {
     let command = Command::new("start")
-        .about("Run a node")
+        .about("Start a node (broker and controller)")
         .after_help(
-            "Settings are taken from flags, then CHRONIK_* variables, then the file, then defaults. \
-             `chronik config reference` lists all of them, `chronik config check` explains them.",
+            "Precedence, highest first: flags, CHRONIK_* environment variables, the configuration file, defaults. \
+             `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
         .arg(given::file_option());
     with_settings(command)
@@ -46,7 +46,12 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         .event_interval(4)
         .global_queue_interval(4)
         .build()
-        .map_err(|e| Failure::new(ExitCode::Failure, format!("cannot start threads: {e}")))?;
+        .map_err(|e| {
+            Failure::new(
+                ExitCode::Failure,
+                format!("cannot start the worker threads: {e}"),
+            )
+        })?;
     let outcome = runtime.block_on(serve(config, Arc::new(levels)));
     chronik_io::panic::uninstall();
     // Whatever still runs holds nothing that must be written: shutdown has done that.
@@ -85,8 +90,12 @@ async fn serve(config: NodeConfig, levels: Arc<dyn LogLevels>) -> Outcome {
 }
 
 pub(super) fn signals(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Failure> {
-    signal(kind)
-        .map_err(|e| Failure::new(ExitCode::Failure, format!("cannot listen for signals: {e}")))
+    signal(kind).map_err(|e| {
+        Failure::new(
+            ExitCode::Failure,
+            format!("cannot install the signal handlers: {e}"),
+        )
+    })
 }
 
 /// Stops cleanly; a second signal ends at once, which is safe: nothing acknowledged depends on it.
@@ -96,13 +105,16 @@ async fn stop(
     mut interrupt: tokio::signal::unix::Signal,
 ) -> Outcome {
     os::notify("STOPPING=1");
-    tracing::info!(event = "stopping", "stopping; a second signal ends at once");
+    tracing::info!(
+        event = "stopping",
+        "stopping with a controlled shutdown; a second signal exits immediately"
+    );
     tokio::select! {
         () = node.shutdown() => {
             tracing::info!(event = "stopped", "stopped");
             Ok(())
         }
-        _ = terminate.recv() => Err(Failure::new(ExitCode::Failure, "ended before everything was checkpointed")),
-        _ = interrupt.recv() => Err(Failure::new(ExitCode::Failure, "ended before everything was checkpointed")),
+        _ = terminate.recv() => Err(Failure::new(ExitCode::Failure, "shutdown interrupted before the final checkpoint")),
+        _ = interrupt.recv() => Err(Failure::new(ExitCode::Failure, "shutdown interrupted before the final checkpoint")),
     }
 }

@@ -18,27 +18,27 @@ use cluster::explain;
 
 pub(super) fn command() -> Command {
     Command::new("topic")
-        .about("Create, list, describe, change and delete topics")
+        .about("Create, list, describe, alter and delete topics")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(create_command())
         .subcommand(
             Command::new("list")
-                .about("List the topics")
+                .about("List topics")
                 .arg(flag(
                     "internal",
-                    "Also those that the server keeps for itself",
+                    "Include internal topics such as __consumer_offsets",
                 ))
                 .arg(json_flag())
                 .arg(cluster::bootstrap()),
         )
         .subcommand(
             Command::new("describe")
-                .about("Show partitions, leaders, in-sync replicas, offsets, sizes and settings")
+                .about("Show partitions, leaders, replicas, ISR, offsets, sizes and settings")
                 .arg(
                     Arg::new("NAME")
                         .num_args(0..)
-                        .help("Topics; all if none is named"),
+                        .help("Topics to describe [default: all except internal topics]"),
                 )
                 .arg(json_flag())
                 .arg(cluster::bootstrap()),
@@ -46,15 +46,15 @@ pub(super) fn command() -> Command {
         .subcommand(alter_command())
         .subcommand(
             Command::new("delete")
-                .about("Delete topics and everything in them")
-                .arg(Arg::new("NAME").num_args(1..).required(true))
+                .about("Delete topics and all their records")
+                .arg(Arg::new("NAME").num_args(1..).required(true).help("Topics to delete"))
                 .arg(flag(
                     "if-exists",
-                    "A topic that does not exist is no failure",
+                    "Do not fail if a topic does not exist",
                 ))
                 .arg(flag(
                     "force",
-                    "Also topics that the server keeps for itself, with what is in them",
+                    "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
                 ))
                 .arg(cluster::bootstrap()),
         )
@@ -66,31 +66,31 @@ fn create_command() -> Command {
         .after_help(
             "Example: chronik topic create orders --partitions 6 --config retention.ms=86400000",
         )
-        .arg(Arg::new("NAME").required(true))
+        .arg(Arg::new("NAME").required(true).help("Topic name"))
         .arg(partitions_arg(
-            "How many partitions [default: the server's num.partitions]",
+            "Number of partitions [default: the broker's num.partitions]",
         ))
         .arg(
             Arg::new("replication-factor")
                 .long("replication-factor")
                 .value_name("N")
                 .value_parser(value_parser!(i16).range(1..))
-                .help("How many copies [default: the server's choice, up to 3]"),
+                .help("Number of replicas of each partition [default: the broker's default.replication.factor; if unset, the number of brokers, up to 3]"),
         )
         .arg(config_arg())
         .arg(flag(
             "if-not-exists",
-            "A topic that exists already is no failure",
+            "Do not fail if the topic already exists",
         ))
         .arg(cluster::bootstrap())
 }
 
 fn alter_command() -> Command {
     Command::new("alter")
-        .about("Give a topic more partitions, change its settings")
-        .arg(Arg::new("NAME").required(true))
+        .about("Add partitions to a topic or change its settings")
+        .arg(Arg::new("NAME").required(true).help("Topic name"))
         .arg(partitions_arg(
-            "How many partitions in total; never fewer than now",
+            "New total number of partitions; can only be increased",
         ))
         .arg(config_arg())
         .arg(
@@ -98,7 +98,7 @@ fn alter_command() -> Command {
                 .long("delete-config")
                 .value_name("NAME")
                 .action(ArgAction::Append)
-                .help("Take a setting away, so that the default counts; repeatable"),
+                .help("Remove a topic setting, reverting to the default; repeatable"),
         )
         .group(
             ArgGroup::new("change")
@@ -134,7 +134,7 @@ fn config_arg() -> Arg {
         .value_name("NAME=VALUE")
         .action(ArgAction::Append)
         .value_parser(parse_config)
-        .help("A setting of the topic, such as cleanup.policy=compact; repeatable")
+        .help("Topic setting, such as cleanup.policy=compact; repeatable")
 }
 
 pub(super) fn parse_config(text: &str) -> Result<(String, String), String> {
@@ -142,7 +142,7 @@ pub(super) fn parse_config(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.trim().is_empty() => {
             Ok((name.trim().to_owned(), value.trim().to_owned()))
         }
-        _ => Err("write NAME=VALUE".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
@@ -195,7 +195,7 @@ async fn create(args: &ArgMatches) -> Outcome {
             if error.code() == Some(ErrorCode::TopicAlreadyExists)
                 && args.get_flag("if-not-exists") =>
         {
-            out.line(&format!("topic {} exists already", topic.name))?;
+            out.line(&format!("topic {} already exists", topic.name))?;
         }
         Err(error) => return Err(explain(error)),
     }
@@ -240,7 +240,11 @@ async fn list(args: &ArgMatches) -> Outcome {
         if rows.is_empty() {
             out.line("no topics; create one with `chronik topic create NAME`")?;
         } else {
-            out.line(&table(&["TOPIC", "PARTITIONS", "REPLICAS"], &[1, 2], rows))?;
+            out.line(&table(
+                &["TOPIC", "PARTITIONS", "REPLICATION FACTOR"],
+                &[1, 2],
+                rows,
+            ))?;
         }
     }
     out.flush()
@@ -275,7 +279,7 @@ async fn alter(args: &ArgMatches) -> Outcome {
             .map_err(explain)?;
     }
     let mut out = Output::new();
-    out.line(&format!("changed topic {topic}"))?;
+    out.line(&format!("altered topic {topic}"))?;
     for remark in remarks(Scope::Topic, &changes) {
         out.line(&remark)?;
     }
@@ -292,7 +296,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     for name in names {
         if let Some(lost) = lost_with(name).filter(|_| !args.get_flag("force")) {
             failures.push(format!(
-                "topic {name} is the server's own, and {lost} would be lost with it; --force deletes it"
+                "topic {name} is an internal topic: deleting it loses {lost}; pass --force to delete it anyway"
             ));
             continue;
         }
@@ -311,9 +315,9 @@ async fn delete(args: &ArgMatches) -> Outcome {
 /// What an internal topic holds; `None` for all others.
 fn lost_with(topic: &str) -> Option<&'static str> {
     match topic {
-        "__consumer_offsets" => Some("all consumer groups and the offsets that they committed"),
+        "__consumer_offsets" => Some("all consumer groups and their committed offsets"),
         "__transaction_state" => Some("the state of all transactional producers"),
-        "__share_group_state" => Some("what all share groups have read"),
+        "__share_group_state" => Some("the state of all share groups"),
         _ => None,
     }
 }
@@ -324,7 +328,7 @@ async fn delete_one(client: &Client, name: &str, if_exists: bool) -> Result<Stri
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => match if_exists {
             true => Ok(format!("topic {name} does not exist")),
             false => Err(format!(
-                "topic {name} does not exist; with --if-exists that is fine"
+                "topic {name} does not exist; pass --if-exists to ignore this"
             )),
         },
         Err(error) => Err(cluster::words(&error)),

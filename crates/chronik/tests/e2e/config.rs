@@ -82,8 +82,8 @@ fn a_brokers_file_and_names_that_only_kafka_has_come_with_what_to_do() {
         "chronik.toml",
         "log.retention.hours = 5\nnum.io.threads = 8\n",
     );
-    assert!(said.contains("set log.retention.ms"), "{said}");
-    assert!(said.contains("one runtime serves everything"), "{said}");
+    assert!(said.contains("use log.retention.ms"), "{said}");
+    assert!(said.contains("all work shares one thread pool"), "{said}");
 }
 
 #[test]

@@ -190,12 +190,13 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         broker node.id: INT null read-only -, here INT 1 read-only -"#]]
     .assert_eq(&differences.join("\n"));
     let page = include_str!("../../../../docs/compatibility.md");
-    let mut rows = include_str!("../../../../docs/configurations.md").lines();
+    let rows = include_str!("../../../../docs/configurations.md").lines();
     for line in &differences {
         let name = line.split([' ', ':']).nth(1).unwrap();
         assert!(page.contains(&format!("`{name}`")), "{line}");
-        let row = rows.find(|row| row.starts_with(&format!("| `{name}` |")));
-        assert!(row.unwrap().contains("; here "), "{line}");
+        let start = format!("| `{name}` |");
+        let row = rows.clone().find(|row| row.starts_with(&start));
+        assert!(row.unwrap().contains(" (Kafka: "), "{line}");
     }
 }
 

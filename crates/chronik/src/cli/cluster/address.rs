@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches};
 
 use super::super::{Failure, given};
 
-const UNKNOWN: &str = "where is the cluster? Pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or name a node's settings with --config FILE";
+const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a node's configuration file with --config FILE";
 
 /// The option that names nodes, without a default.
 pub(super) fn bootstrap() -> Arg {
@@ -22,13 +22,13 @@ pub(super) fn bootstrap() -> Arg {
         .value_name("HOST:PORT,...")
         .env("CHRONIK_BOOTSTRAP")
         .value_delimiter(',')
-        .help("Nodes to reach the cluster through; one is enough")
+        .help("Bootstrap servers; one reachable broker is enough")
 }
 
 /// The options that [`find`] reads.
 pub(super) fn options() -> [Arg; 2] {
     const FILE: &str =
-        "If --bootstrap is missing: a node's TOML file, for the address that its clients are told";
+        "A node's configuration file; without --bootstrap, connect to its advertised listeners";
     [bootstrap(), given::file_option().help(FILE)]
 }
 
@@ -56,7 +56,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     let told = told(&config.map_err(|failure| or_else(&failure.message))?);
     match told.is_empty() {
         true => Err(or_else(&format!(
-            "{file} does not say where clients are served: set advertised.listeners or listeners there"
+            "{file} has no client address: set advertised.listeners or listeners in it"
         ))),
         false => Ok(told),
     }

@@ -1,4 +1,4 @@
-//! `chronik cluster elect-leaders`: gives partitions the leader they should have.
+//! `chronik cluster elect-leaders`: preferred and unclean leader elections.
 //!
 //! Usually their preferred replica, the first of the list, which a restart has left without its
 //! partitions. With `--unclean` any replica, where none that is in sync is left.
@@ -17,12 +17,12 @@ use super::{address, connect_to, explain, words};
 
 pub(super) fn command() -> Command {
     Command::new("elect-leaders")
-        .about("Have partitions led by their preferred replica")
+        .about("Run a preferred leader election, or an unclean election with --unclean")
         .arg(
             Arg::new("unclean")
                 .long("unclean")
                 .action(ArgAction::SetTrue)
-                .help("Instead, where nobody leads, let any replica lead that is there: records that only others have are lost"),
+                .help("Unclean election: for offline partitions, elect any live replica. Records that it lacks are lost"),
         )
         .arg(
             Arg::new("topic")
@@ -36,7 +36,7 @@ pub(super) fn command() -> Command {
                 .value_name("N")
                 .requires("topic")
                 .value_parser(value_parser!(i32).range(0..))
-                .help("Only this partition of it"),
+                .help("Only this partition of the topic"),
         )
         .arg(
             Arg::new("json")

@@ -82,10 +82,14 @@ impl Ailing {
         let awaited = awaited(&self.known);
         let awaited: Vec<_> = awaited.iter().map(|id| format!("node {id}")).collect();
         match awaited.is_empty() {
-            true => format!("{missing}; only this helps: `{command}`"),
+            true => {
+                format!("{missing}; needs an unclean election, which may lose records: `{command}`")
+            }
             false => {
                 let awaited = awaited.join(" or ");
-                format!("{missing}; unless {awaited} comes back: `{command}`")
+                format!(
+                    "{missing}; restart {awaited}, or run an unclean election, which may lose records: `{command}`"
+                )
             }
         }
     }
@@ -95,7 +99,9 @@ impl Health {
     pub(super) fn of(overview: &Overview) -> Self {
         let mut health = Self::default();
         if let Err(why) = &overview.quorum {
-            let problem = format!("the metadata log has no leader that answers ({why})");
+            let problem = format!(
+                "no active controller: the metadata quorum has no reachable leader ({why})"
+            );
             health.problems.push(problem);
             health.problems.extend(emptied(overview));
             health.remarks.push(last_contact(overview));
@@ -129,7 +135,7 @@ impl Health {
             }
         }
         health.remarks.extend(followers(overview));
-        health.remarks.extend(single_copies(overview));
+        health.remarks.extend(unreplicated_topics(overview));
         health.remarks.extend(clocks(overview));
         health.remarks.extend(unreachable_from_here(overview));
         health
@@ -178,17 +184,22 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
         None if overview.has_heard_a_leader(id) => {}
         None => {
             let leader = quorum.leader;
-            problems.push(format!("has not answered node {leader} since that leads"));
+            problems.push(format!(
+                "has not responded since node {leader} became the controller"
+            ));
         }
         Some(ago) if ago > SILENT => {
             let leader = quorum.leader;
-            problems.push(format!("has not answered node {leader} for {}", span(ago)));
+            problems.push(format!(
+                "has not responded to the controller (node {leader}) for {}",
+                span(ago)
+            ));
         }
         Some(_) if replica.caught_up_ago.is_none() && overview.behind(id) == Some(0) => {}
         Some(_) if replica.caught_up_ago.is_none_or(|ago| ago > BEHIND) => {
             let since = replica.caught_up_ago;
             let since = since.map_or_else(String::new, |ago| format!(" for {}", span(ago)));
-            problems.push(format!("lacks metadata{since}"));
+            problems.push(format!("has been lagging behind the metadata log{since}"));
         }
         Some(_) => {}
     }
@@ -298,17 +309,19 @@ fn command(
     })
 }
 
-/// Who came with an empty directory while there is no majority that could take him in.
+/// Names the nodes that started with an empty data directory while there is no quorum to admit them.
 fn emptied(overview: &Overview) -> Option<String> {
     let nodes = overview.nodes.iter().filter(|(_, node)| node.is_empty());
     let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
     let what_helps = match nodes.len() * 2 > overview.nodes.len() {
-        true => "bring an old directory back: no majority of the voters has its own",
-        false => "start the others, which take it in",
+        true => {
+            "restore an original data directory, because a majority of the voters have lost theirs"
+        }
+        false => "start the other voters to restore the quorum",
     };
     (!nodes.is_empty()).then(|| {
         let nodes = nodes.join(" and ");
-        format!("{nodes} came with an empty directory: {what_helps}")
+        format!("{nodes} started with an empty data directory: {what_helps}")
     })
 }
 
@@ -317,22 +330,24 @@ fn followers(overview: &Overview) -> Vec<String> {
     let nodes = overview.nodes.iter();
     let nodes = nodes.filter(|(_, node)| overview.only_follows(node));
     let remark = |(id, _): (&NodeId, &Node)| {
-        format!("node {id} is not registered: it is joining, or was removed and will be forgotten")
+        format!(
+            "node {id} is not registered: it is joining, or was removed and will disappear from this list"
+        )
     };
     nodes.map(remark).collect()
 }
 
-/// How old everything is while the metadata log has no leader: nobody notices who comes and goes.
+/// The age of the metadata shown: without a controller, no broker is fenced or unfenced.
 fn last_contact(overview: &Overview) -> String {
     let nodes = overview.nodes.keys();
     let contacts = nodes.filter_map(|id| overview.image_of(*id)?.contact_ago);
     let ago = contacts.min();
     let ago = ago.map_or_else(String::new, |ago| format!(", {} ago", span(ago)));
-    format!("nodes and partitions are shown as of the last contact with a leader{ago}")
+    format!("nodes and partitions are shown as of the last contact with a controller{ago}")
 }
 
-/// Topics that go with one node although others could have copies.
-fn single_copies(overview: &Overview) -> Option<String> {
+/// Topics with replication factor 1 in a cluster that has enough nodes for more.
+fn unreplicated_topics(overview: &Overview) -> Option<String> {
     const NODES: usize = 3;
     if overview.nodes.len() < NODES {
         return None;
@@ -344,7 +359,7 @@ fn single_copies(overview: &Overview) -> Option<String> {
     let topics: Vec<_> = topics.map(|(name, _)| name.as_str()).collect();
     (!topics.is_empty()).then(|| {
         let them = names(&topics);
-        format!("topics with a single replica, gone while its node is: {them}; kafka-reassign-partitions adds replicas")
+        format!("topics with replication factor 1, unavailable if that broker is down: {them}; add replicas with kafka-reassign-partitions")
     })
 }
 
@@ -373,7 +388,7 @@ fn unreachable_from_here(overview: &Overview) -> Vec<String> {
     });
     let remark = |(id, node): (&NodeId, &Node)| {
         let why = node.image.as_ref()?.as_ref().err()?;
-        Some(format!("node {id} does not answer this command: {why}"))
+        Some(format!("node {id} is unreachable from this machine: {why}"))
     };
     nodes.filter_map(remark).collect()
 }

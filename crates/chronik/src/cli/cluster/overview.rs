@@ -179,7 +179,7 @@ async fn ask(client: &Client, registered: RegisteredNode, doubtful: &Partitions)
     let failed = match told {
         Ok(Ok(())) => return node,
         Ok(Err(error)) => words(&error),
-        Err(_) => format!("no answer within {} s", ANSWER_MAX.as_secs()),
+        Err(_) => format!("no response within {} s", ANSWER_MAX.as_secs()),
     };
     node.image = Some(Err(failed));
     node

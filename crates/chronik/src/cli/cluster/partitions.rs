@@ -19,8 +19,8 @@ pub(super) fn text(all: &[Ailing]) -> String {
         "STATE",
         "LEADER",
         "REPLICAS",
-        "IN SYNC",
-        "WHY",
+        "ISR",
+        "REASON",
     ];
     let folded = fold(all);
     let rows = folded.iter().take(SHOWN).filter_map(|alike| {

@@ -30,31 +30,37 @@ const WATCH: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(250);
 /// Empties a terminal and begins at its top.
 const CLEAR: &[u8] = b"\x1b[2J\x1b[H";
-/// The role of who leads the metadata log.
+/// The role of the metadata quorum's leader.
 const CONTROLLER: &str = "controller";
 
 const HELP: &str = "\
-Nodes:
-  STATE            active; fenced: gone or silent for too long; unregistered:
-                   joining, or removed; other cluster; and while there is no
-                   controller: no answer, or empty (its directory is)
-  METADATA ROLE    controller: decides; voter: can take over; observer: copies
-  CHANGES MISSING  changes of metadata that have not arrived there
-  LAST HEARD       when the controller last heard it
-  CLOCK            compared with the controller's
-  DISK FREE        room for records; when it is full, writes are refused
+Node columns:
+  STATE          active: serving clients
+                 fenced: stopped, or its broker session expired
+                 unregistered: joining, or removed from the cluster
+                 other cluster: reports a different cluster ID
+                 no answer: unreachable (only without a controller)
+                 empty: empty data directory (only without a controller)
+  METADATA ROLE  controller: the active controller, leader of the quorum
+                 voter: can become the controller in a failover
+                 observer: replicates the metadata log without voting
+  METADATA LAG   committed metadata log entries that the node lacks
+  LAST CONTACT   time since the node last responded to the controller
+  CLOCK SKEW     difference from the controller's clock
+  DISK FREE      space left for records; when full, the node rejects writes
 
-Partitions, the worst first:
-  offline           can be neither written nor read
-  read-only         cannot be written: its leader's disk is full
-  under min ISR     refuses acks=all: too few replicas are in sync
-  under-replicated  lacks a replica, which no client notices
+Partition states, most severe first:
+  offline           no working leader: produce and fetch requests fail
+  read-only         the leader's disk is full: produce requests fail
+  under min ISR     the ISR is below min.insync.replicas: acks=all fails
+  under-replicated  a replica is out of the ISR; clients are not affected
 
+Exit codes: 0 the cluster is healthy; 1 it is unhealthy or unreachable.
 Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
 
 pub(super) fn command() -> Command {
     Command::new("status")
-        .about("Show nodes, who keeps the metadata, and partitions that miss replicas; fails if the cluster is not healthy")
+        .about("Show cluster health: brokers, the controller quorum, and offline or under-replicated partitions")
         .after_help(HELP)
         .arg(
             Arg::new("json")
@@ -66,7 +72,7 @@ pub(super) fn command() -> Command {
             Arg::new("watch")
                 .long("watch")
                 .action(ArgAction::SetTrue)
-                .help("Show it again every two seconds, until interrupted"),
+                .help("Refresh every two seconds until interrupted"),
         )
         .arg(
             Arg::new("wait-healthy")
@@ -74,14 +80,14 @@ pub(super) fn command() -> Command {
                 .value_name("DURATION")
                 .value_parser(parse_duration)
                 .conflicts_with("watch")
-                .help("Wait until the cluster is healthy, at most this long, such as 30s"),
+                .help("Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps of a rolling restart"),
         )
         .arg(
             Arg::new("nodes")
                 .long("nodes")
                 .value_name("N")
                 .value_parser(value_parser!(u16).range(1..))
-                .help("Healthy only with so many nodes, such as after one more was started"),
+                .help("Require at least N registered nodes, for example after adding a broker"),
         )
         .args(address::options())
 }
@@ -184,7 +190,12 @@ impl Looker<'_> {
                 Ok(Ok(seen)) if seen.health.is_good() => return Ok(seen),
                 Ok(seen) => last = Some(seen),
                 Err(_) => {
-                    let late = || Failure::new(ExitCode::Failure, "the cluster does not answer");
+                    let late = || {
+                        Failure::new(
+                            ExitCode::Failure,
+                            "timed out waiting for a response from the cluster",
+                        )
+                    };
                     return last.unwrap_or_else(|| Err(late()));
                 }
             }
@@ -256,9 +267,9 @@ impl Seen {
             "ADDRESS",
             "STATE",
             "METADATA ROLE",
-            "CHANGES MISSING",
-            "LAST HEARD",
-            "CLOCK",
+            "METADATA LAG",
+            "LAST CONTACT",
+            "CLOCK SKEW",
             "DISK FREE",
         ];
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
@@ -359,10 +370,10 @@ impl Seen {
     }
 }
 
-/// A difference within what cannot be measured is none.
+/// Skew within the measurement error is shown as none.
 fn clock_text(ahead_ms: i64, error_ms: i64) -> String {
     match ahead_ms.abs() <= error_ms {
-        true => "same".to_owned(),
+        true => "none".to_owned(),
         false => format!("{ahead_ms:+} ms"),
     }
 }
@@ -391,7 +402,7 @@ mod tests {
 
     #[test]
     fn a_clock_is_off_only_by_more_than_the_question_took() {
-        assert_eq!(clock_text(-3, 3), "same");
+        assert_eq!(clock_text(-3, 3), "none");
         assert_eq!(clock_text(-1200, 3), "-1200 ms");
         assert_eq!(clock_text(40, 3), "+40 ms");
     }

@@ -20,32 +20,41 @@ pub(super) fn describe_command() -> Command {
             .action(ArgAction::SetTrue)
             .help(help)
     };
-    with_target(Command::new("describe").about("Show settings and where their values come from"))
-        .arg(flag("all", "Also those that nobody has set"))
-        .arg(flag("json", "Print one line of JSON instead of a table"))
-        .arg(cluster::bootstrap())
+    with_target(Command::new("describe").about(
+        "Show the settings of a topic, broker, cluster or group, and the source of each value",
+    ))
+    .arg(flag(
+        "all",
+        "Include settings that have their default value",
+    ))
+    .arg(flag("json", "Print one line of JSON instead of a table"))
+    .arg(cluster::bootstrap())
 }
 
 pub(super) fn set_command() -> Command {
-    with_target(Command::new("set").about("Give settings values, all or none of them"))
-        .after_help("Example: chronik config set --topic orders retention.ms=86400000")
-        .arg(
-            Arg::new("change")
-                .value_name("NAME=VALUE")
-                .num_args(1..)
-                .required(true)
-                .value_parser(parse_config),
-        )
-        .arg(cluster::bootstrap())
+    with_target(
+        Command::new("set").about("Set dynamic settings; either all changes are applied or none"),
+    )
+    .after_help("Example: chronik config set --topic orders retention.ms=86400000")
+    .arg(
+        Arg::new("change")
+            .value_name("NAME=VALUE")
+            .num_args(1..)
+            .required(true)
+            .value_parser(parse_config)
+            .help("Settings and their new values"),
+    )
+    .arg(cluster::bootstrap())
 }
 
 pub(super) fn unset_command() -> Command {
-    with_target(Command::new("unset").about("Take values away, so that the defaults count"))
+    with_target(Command::new("unset").about("Remove dynamic settings, reverting to the defaults"))
         .arg(
             Arg::new("change")
                 .value_name("NAME")
                 .num_args(1..)
-                .required(true),
+                .required(true)
+                .help("Settings to remove"),
         )
         .arg(cluster::bootstrap())
 }
@@ -55,15 +64,18 @@ fn with_target(command: Command) -> Command {
         Arg::new(name).long(name).value_name(value).help(help)
     };
     command
-        .arg(option("topic", "TOPIC", "A topic"))
-        .arg(option("broker", "ID", "One broker").value_parser(value_parser!(i32).range(0..)))
+        .arg(option("topic", "TOPIC", "Settings of this topic"))
+        .arg(
+            option("broker", "ID", "Settings of this broker")
+                .value_parser(value_parser!(i32).range(0..)),
+        )
         .arg(
             Arg::new("cluster")
                 .long("cluster")
                 .action(ArgAction::SetTrue)
-                .help("All brokers, where they do not say otherwise"),
+                .help("Cluster-wide broker defaults; per-broker settings override them"),
         )
-        .arg(option("group", "GROUP", "A group"))
+        .arg(option("group", "GROUP", "Settings of this group"))
         .group(
             ArgGroup::new("target")
                 .args(["topic", "broker", "cluster", "group"])
@@ -111,7 +123,11 @@ pub(super) async fn describe(args: &ArgMatches) -> Outcome {
         ))?;
     } else {
         let rows = entries.into_iter().map(|entry| row(scope, entry));
-        out.line(&table(&["NAME", "VALUE", "SOURCE", "CHANGES"], &[], rows))?;
+        out.line(&table(
+            &["NAME", "VALUE", "SOURCE", "EFFECT OF A CHANGE"],
+            &[],
+            rows,
+        ))?;
     }
     out.flush()
 }
@@ -135,8 +151,8 @@ fn row(scope: Scope, entry: ConfigEntry) -> Vec<String> {
     };
     let changes = match without_effect(scope, &entry.name) {
         Some(why) => format!("no effect: {why}"),
-        None if entry.read_only => "at start".to_owned(),
-        None => "at once".to_owned(),
+        None if entry.read_only => "after restart".to_owned(),
+        None => "immediate".to_owned(),
     };
     vec![entry.name, value, entry.source.name().to_owned(), changes]
 }
@@ -160,7 +176,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
         return Err(cluster::explain_existing(&client, &error).await);
     }
     let mut out = Output::new();
-    out.line(&format!("changed {target}"))?;
+    out.line(&format!("updated the settings of {target}"))?;
     for remark in remarks(scope(&target), &changes) {
         out.line(&remark)?;
     }
@@ -175,9 +191,10 @@ pub(in crate::cli) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<Str
     });
     let remark = |name: &String| {
         let why = match scope {
-            Scope::Broker if is_nodes_own(name) => {
-                Some("a node takes it from its own settings, at its start".to_owned())
-            }
+            Scope::Broker if is_nodes_own(name) => Some(
+                "this is a static setting; set it in the node's configuration and restart the node"
+                    .to_owned(),
+            ),
             Scope::Broker | Scope::Topic | Scope::Group => without_effect(scope, name),
         };
         why.map(|why| format!("{name}: no effect: {why}"))
@@ -211,8 +228,8 @@ mod tests {
         ));
         told.extend(remarks(Scope::Group, &[set("consumer.session.timeout.ms")]));
         expect_test::expect![[r#"
-            num.io.threads: no effect: one runtime serves everything, with a thread for each core
-            chronik.memory.budget.bytes: no effect: a node takes it from its own settings, at its start
+            num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
+            chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
             num.io.thread: no effect: no such setting; did you mean num.io.threads?
             flush.ms: no effect: chronik.durability says what an acknowledgement promises, and the journal syncs accordingly
             consumer.session.timeout.ms: no effect: groups have the classic protocol only so far"#]]
@@ -231,11 +248,11 @@ mod tests {
             };
             row(Scope::Broker, entry).pop()
         };
-        let why = "no effect: one runtime serves everything, with a thread for each core";
+        let why = "no effect: all work shares one thread pool with a thread per CPU core";
         assert_eq!(changes("num.io.threads", false).as_deref(), Some(why));
         let at = |name, read_only| changes(name, read_only).unwrap_or_default();
-        assert_eq!(at("log.retention.ms", false), "at once");
-        assert_eq!(at("node.id", true), "at start");
+        assert_eq!(at("log.retention.ms", false), "immediate");
+        assert_eq!(at("node.id", true), "after restart");
     }
 
     #[test]

@@ -17,9 +17,10 @@ use super::super::{Failure, Outcome};
 
 pub(super) fn command() -> Command {
     Command::new("import")
-        .about("Turn a Kafka broker's server.properties into a TOML file")
-        .after_help("Example: chronik config import server.properties > chronik.toml")
-        .arg(Arg::new("FILE").required(true))
+        .about("Convert a Kafka server.properties file to a TOML configuration file")
+        .after_help("Prints the TOML to standard output, and every skipped or renamed setting to standard error.\n\
+             Example: chronik config import server.properties > chronik.toml")
+        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
@@ -58,13 +59,13 @@ fn import(mut given: BTreeMap<String, String>) -> Imported {
                 .checked_mul(if number < 0 { 1 } else { factor })
         }) {
             Some(_) if given.contains_key(ours) => {
-                remarks.push(format!("{name}: left out, {ours} wins"));
+                remarks.push(format!("{name}: skipped, {ours} takes precedence"));
             }
             Some(number) => {
-                remarks.push(format!("{name}: written as {ours}"));
+                remarks.push(format!("{name}: converted to {ours}"));
                 given.insert(ours.to_owned(), number.to_string());
             }
-            None => remarks.push(format!("{name}: left out, {value:?} is no number")),
+            None => remarks.push(format!("{name}: skipped, {value:?} is not a number")),
         }
     }
     if let Some(dir) = given.remove("log.dir") {
@@ -72,7 +73,7 @@ fn import(mut given: BTreeMap<String, String>) -> Imported {
     }
     let quorum = given.get("controller.quorum.voters");
     if let Some(voters) = quorum.filter(|voters| voters.contains(',')).cloned() {
-        remarks.push("controller.quorum.voters: written as chronik.voters".to_owned());
+        remarks.push("controller.quorum.voters: converted to chronik.voters".to_owned());
         given.remove("controller.quorum.voters");
         given.insert("chronik.voters".to_owned(), voters);
     }
@@ -83,7 +84,7 @@ fn import(mut given: BTreeMap<String, String>) -> Imported {
             if !open.is_empty() {
                 given.insert(name.to_owned(), open);
             } else if name == "listeners" {
-                let remark = "listeners: none is left, and the default is for this machine alone";
+                let remark = "listeners: no listener remains; the default listens on loopback only";
                 remarks.push(remark.to_owned());
             }
         }
@@ -95,7 +96,7 @@ fn import(mut given: BTreeMap<String, String>) -> Imported {
                 toml += &format!("{name:?} = {value}\n");
                 remarks.extend(remark.map(|remark| format!("{name}: {remark}")));
             }
-            Err(why) => remarks.push(format!("{name}: left out, {why}")),
+            Err(why) => remarks.push(format!("{name}: skipped, {why}")),
         }
     }
     Imported { toml, remarks }
@@ -111,18 +112,18 @@ fn setting(name: &str, value: &str) -> Result<Written, String> {
     let Some(setting) = Setting::by_name(name) else {
         if is_kept_by_cluster(name) {
             return Err(format!(
-                "the cluster keeps it: `chronik config set --cluster {name}={value}`"
+                "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}={value}`"
             ));
         }
         let effect = broker_setting_effect(name);
         return Err(effect
-            .unwrap_or("Kafka 4.3 has no such broker setting either")
+            .unwrap_or("not a broker setting of Kafka 4.3")
             .to_owned());
     };
     let mut remark = None;
     let value = match name {
         "log.dirs" if value.contains(',') => {
-            remark = Some("a node has one directory: the first is taken");
+            remark = Some("multiple log directories (JBOD) are not supported; using the first");
             value
                 .split(',')
                 .next()
@@ -132,7 +133,7 @@ fn setting(name: &str, value: &str) -> Result<Written, String> {
         }
         "min.insync.replicas" => {
             remark = Some(
-                "sets the cluster's value once, where it has none; later `chronik config set --cluster` changes it",
+                "only initialises the cluster-wide value if that is unset; change it later with `chronik config set --cluster`",
             );
             value.to_owned()
         }
@@ -185,7 +186,7 @@ impl ListenerNames {
         for listener in listeners.filter(|listener| !listener.is_empty()) {
             match self.refusal(listener) {
                 None => open.push(listener),
-                Some(why) => remarks.push(format!("{setting}: {listener} is left out, {why}")),
+                Some(why) => remarks.push(format!("{setting}: {listener} skipped, {why}")),
             }
         }
         open.join(",")
@@ -196,15 +197,17 @@ impl ListenerNames {
         // What has no name is judged as an address.
         let (name, _) = listener.split_once("://")?;
         if self.controllers.iter().any(|other| other == name) {
-            return Some("it is for controllers".to_owned());
+            return Some("it is a controller listener".to_owned());
         }
         let name = name.to_ascii_uppercase();
         match self.protocols.get(&name).unwrap_or(&name).as_str() {
             Endpoint::DEFAULT_NAME => None,
             protocol if Endpoint::SECURED_NAMES.contains(&protocol) => Some(format!(
-                "clients reach it by {protocol}, and without TLS and SASL it would be open to everybody"
+                "it uses {protocol}; TLS and SASL are not supported, so it would be unprotected"
             )),
-            _ => Some("listener.security.protocol.map does not say how it is secured".to_owned()),
+            _ => Some(
+                "listener.security.protocol.map has no known security protocol for it".to_owned(),
+            ),
         }
     }
 }
@@ -317,16 +320,16 @@ mod tests {
         "#]]
         .assert_eq(&toml);
         expect![[r#"
-            listeners: SASL_SSL://:9093 is left out, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
-            listeners: office://:9094 is left out, clients reach it by SASL_PLAINTEXT, and without TLS and SASL it would be open to everybody
-            listeners: HALL://:9096 is left out, listener.security.protocol.map does not say how it is secured
-            advertised.listeners: SASL_SSL://k:9093 is left out, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
-            listener.security.protocol.map: left out, there is no TLS yet"#]].assert_eq(&remarks);
+            listeners: SASL_SSL://:9093 skipped, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
+            listeners: office://:9094 skipped, clients reach it by SASL_PLAINTEXT, and without TLS and SASL it would be open to everybody
+            listeners: HALL://:9096 skipped, listener.security.protocol.map has no known security protocol for it
+            advertised.listeners: SASL_SSL://k:9093 skipped, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
+            listener.security.protocol.map: skipped, there is no TLS yet"#]].assert_eq(&remarks);
         // The name alone says little: this one is secured.
         let (toml, remarks) =
             imported("listeners=PLAINTEXT://:9092\nlistener.security.protocol.map=PLAINTEXT:SSL\n");
         assert_eq!(toml, "");
-        assert!(remarks.contains("none is left"), "{remarks}");
+        assert!(remarks.contains("no listener remains"), "{remarks}");
     }
 
     #[test]
@@ -335,8 +338,8 @@ mod tests {
         assert_eq!(toml, "");
         assert_eq!(
             remarks,
-            "unclean.leader.election.enable: left out, the cluster keeps it: \
-             `chronik config set --cluster unclean.leader.election.enable=true`"
+            "unclean.leader.election.enable: skipped, this is a dynamic cluster-wide setting: \
+             use `chronik config set --cluster unclean.leader.election.enable=true`"
         );
     }
 
@@ -352,12 +355,12 @@ mod tests {
         );
         assert_eq!(toml, "");
         expect![[r#"
-            allow.everyone.if.no.acl.found: left out, there is no authorization yet, and whoever reaches the node may read and change everything
-            listener.name.office.plain.sasl.jaas.config: left out, there is no SASL yet
-            metrics.jmx.exclude: left out, metrics are offered at /metrics
-            rsm.config.dir: left out, there is no tiered storage
-            super.users: left out, there is no authorization yet, and whoever reaches the node may read and change everything
-            zookeeper.connect: left out, Kafka 4.3 has no such broker setting either"#]]
+            allow.everyone.if.no.acl.found: skipped, there is no authorization yet, and whoever reaches the node may read and change everything
+            listener.name.office.plain.sasl.jaas.config: skipped, there is no SASL yet
+            metrics.jmx.exclude: skipped, metrics are offered at /metrics
+            rsm.config.dir: skipped, there is no tiered storage
+            super.users: skipped, there is no authorization yet, and whoever reaches the node may read and change everything
+            zookeeper.connect: skipped, not a broker setting of Kafka 4.3"#]]
         .assert_eq(&remarks);
     }
 
@@ -367,8 +370,8 @@ mod tests {
         assert_eq!(toml, "\"min.insync.replicas\" = 2\n");
         assert_eq!(
             remarks,
-            "min.insync.replicas: sets the cluster's value once, where it has none; \
-             later `chronik config set --cluster` changes it"
+            "min.insync.replicas: only initialises the cluster-wide value if that is unset; \
+             change it later with `chronik config set --cluster`"
         );
     }
 
@@ -393,18 +396,18 @@ mod tests {
         "#]]
         .assert_eq(&toml);
         expect![[r#"
-            log.retention.hours: written as log.retention.ms
-            listeners: CONTROLLER://:9093 is left out, it is for controllers
-            com.example.reporter.host: left out, Kafka 4.3 has no such broker setting either
-            controller.listener.names: left out, every node has both roles: `chronik start --voters` forms a cluster
-            controller.quorum.bootstrap.servers: left out, every node has both roles: `chronik start --voters` forms a cluster
-            listener.security.protocol.map: left out, there is no TLS yet
-            log.dirs: a node has one directory: the first is taken
-            message.max.bytes: left out, must be a whole number from 0 to 2147483647
-            metric.reporters: left out, metrics are offered at /metrics
-            num.io.threads: left out, one runtime serves everything, with a thread for each core
-            num.network.threads: left out, one runtime serves everything, with a thread for each core
-            process.roles: left out, every node has both roles: `chronik start --voters` forms a cluster"#]].assert_eq(&remarks.join("\n"));
+            log.retention.hours: converted to log.retention.ms
+            listeners: CONTROLLER://:9093 skipped, it is a controller listener
+            com.example.reporter.host: skipped, not a broker setting of Kafka 4.3
+            controller.listener.names: skipped, every node has both roles: `chronik start --voters` forms a cluster
+            controller.quorum.bootstrap.servers: skipped, every node has both roles: `chronik start --voters` forms a cluster
+            listener.security.protocol.map: skipped, there is no TLS yet
+            log.dirs: multiple log directories (JBOD) are not supported; using the first
+            message.max.bytes: skipped, must be a whole number from 0 to 2147483647
+            metric.reporters: skipped, metrics are offered at /metrics
+            num.io.threads: skipped, one runtime serves everything, with a thread for each core
+            num.network.threads: skipped, one runtime serves everything, with a thread for each core
+            process.roles: skipped, every node has both roles: `chronik start --voters` forms a cluster"#]].assert_eq(&remarks.join("\n"));
         let read: toml::Table = toml.parse().unwrap();
         assert_eq!(read["num.partitions"].as_integer(), Some(3));
     }

@@ -1,22 +1,22 @@
-//! What a node would do with its settings, as `chronik config check` tells it.
+//! The summary that `chronik config check` prints: how a node would start with its settings.
 //!
-//! Absent: what the metadata of a cluster that exists already says; it counts more than the list.
+//! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
 use chronik_server::Voter;
 use chronik_server::settings::NodeConfig;
 
-/// A few lines for somebody who is about to start the node.
+/// Data directory, listeners and cluster membership, a sentence each.
 pub(super) fn of(config: &NodeConfig) -> String {
     let node = config.node_id;
     let mut text = format!(
-        "Node {node} keeps its data in {}.\n",
+        "Node {node} stores its data in {}.\n",
         config.data_dir.display()
     );
     for listener in &config.listeners {
         let told = config.told_of(listener);
         text += &match told == listener {
-            true => format!("Clients are served on {listener}.\n"),
-            false => format!("Clients are served on {listener}, and told to connect to {told}.\n"),
+            true => format!("Client listener: {listener}.\n"),
+            false => format!("Client listener: {listener}, advertised as {told}.\n"),
         };
     }
     text += &cluster(config);
@@ -27,7 +27,8 @@ fn cluster(config: &NodeConfig) -> String {
     let (node, count) = (config.node_id, config.voters.len());
     let is_own = |voter: &Voter| voter.node_id == node;
     if config.join.is_empty() && config.voters.iter().all(is_own) {
-        return "It is a cluster of its own: chronik.voters lists no other node.\n".to_owned();
+        return "It runs as a single-node cluster: chronik.voters lists no other node.\n"
+            .to_owned();
     }
     let forms = config.join.is_empty() && config.voters.iter().any(is_own);
     let listening = match &config.internal {
@@ -36,20 +37,20 @@ fn cluster(config: &NodeConfig) -> String {
     };
     let mut text = match config.join.as_slice() {
         [] if !forms => format!(
-            "It goes on as a node of a cluster, {listening}. With an empty directory it needs --join, as node {node} is not among the voters.\n"
+            "It restarts as a member of an existing cluster, {listening}. With an empty data directory it needs --join, because node {node} is not a voter.\n"
         ),
         [] => {
             let majority = count / 2 + 1;
-            let goes_on = match majority == count {
-                true => "needs all of them".to_owned(),
-                false => format!("goes on while {majority} of them run"),
+            let needed = match majority == count {
+                true => "all of them".to_owned(),
+                false => format!("{majority} of them"),
             };
             format!(
-                "With an empty directory it forms a cluster of {count} nodes, which {goes_on}:\n"
+                "With an empty data directory it forms a cluster of {count} voters; the metadata quorum needs {needed}:\n"
             )
         }
         join => format!(
-            "With an empty directory it joins the cluster of {}, {listening}.\n",
+            "With an empty data directory it joins the cluster at {}, {listening}.\n",
             join.join(" or ")
         ),
     };
@@ -61,17 +62,17 @@ fn cluster(config: &NodeConfig) -> String {
     }
     if forms && config.form_with_majority {
         text += &format!(
-            "It begins once {} of them are there, and the others come later (--form-with-majority, for the first start only).\n",
+            "The cluster forms once {} voters are up; the others can join later (--form-with-majority, first start only).\n",
             count / 2 + 1
         );
     }
     text += &match (&config.cluster_secret_file, config.cluster_secret.len()) {
         (Some(file), length) => format!(
-            "Nodes know each other by the secret in {}, {length} bytes.\n",
+            "Nodes authenticate each other with the cluster secret in {} ({length} bytes).\n",
             file.display()
         ),
-        (None, 0) => "Nodes know each other by no secret: all are on this machine.\n".to_owned(),
-        (None, length) => format!("Nodes know each other by a secret of {length} bytes.\n"),
+        (None, 0) => "Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.\n".to_owned(),
+        (None, length) => format!("Nodes authenticate each other with a cluster secret of {length} bytes.\n"),
     };
     text
 }
@@ -94,9 +95,9 @@ mod tests {
         check(
             &[],
             &expect![[r#"
-            Node 1 keeps its data in ./chronik-data.
+            Node 1 stores its data in ./chronik-data.
             Clients are served on 127.0.0.1:9092.
-            It is a cluster of its own: chronik.voters lists no other node.
+            It runs as a single-node cluster: chronik.voters lists no other node.
         "#]],
         );
         let three = [
@@ -108,7 +109,7 @@ mod tests {
         check(
             &three,
             &expect![[r#"
-            Node 2 keeps its data in ./chronik-data.
+            Node 2 stores its data in ./chronik-data.
             Clients are served on 0.0.0.0:9092, and told to connect to b:9092.
             With an empty directory it forms a cluster of 3 nodes, which goes on while 2 of them run:
               1@a:9192
@@ -125,10 +126,10 @@ mod tests {
         check(
             &joins,
             &expect![[r#"
-            Node 4 keeps its data in ./chronik-data.
+            Node 4 stores its data in ./chronik-data.
             Clients are served on 127.0.0.1:9092.
             With an empty directory it joins the cluster of 127.0.0.1:9192, listening on 127.0.0.1:9195.
-            Nodes know each other by no secret: all are on this machine.
+            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
         "#]],
         );
         let shared = [
@@ -139,22 +140,22 @@ mod tests {
         check(
             &shared,
             &expect![[r#"
-            Node 4 keeps its data in ./chronik-data.
+            Node 4 stores its data in ./chronik-data.
             Clients are served on 127.0.0.1:9092.
             It goes on as a node of a cluster, listening on 127.0.0.1:9195. With an empty directory it needs --join, as node 4 is not among the voters.
-            Nodes know each other by no secret: all are on this machine.
+            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
         "#]],
         );
         let two = [("chronik.voters", "1@127.0.0.1:9192,2@127.0.0.1:9193")];
         check(
             &two,
             &expect![[r#"
-            Node 1 keeps its data in ./chronik-data.
+            Node 1 stores its data in ./chronik-data.
             Clients are served on 127.0.0.1:9092.
             With an empty directory it forms a cluster of 2 nodes, which needs all of them:
               1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
               2@127.0.0.1:9193
-            Nodes know each other by no secret: all are on this machine.
+            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
         "#]],
         );
         let majority = [
@@ -167,14 +168,14 @@ mod tests {
         check(
             &majority,
             &expect![[r#"
-            Node 1 keeps its data in ./chronik-data.
+            Node 1 stores its data in ./chronik-data.
             Clients are served on 127.0.0.1:9092.
             With an empty directory it forms a cluster of 3 nodes, which goes on while 2 of them run:
               1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
               2@127.0.0.1:9193
               3@127.0.0.1:9194
             It begins once 2 of them are there, and the others come later (--form-with-majority, for the first start only).
-            Nodes know each other by no secret: all are on this machine.
+            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
         "#]],
         );
     }

@@ -29,13 +29,13 @@ pub(super) fn command() -> Command {
             .help(help)
     };
     Command::new("describe")
-        .about("Show members, committed offsets, lag, and what happened to a group")
-        .arg(Arg::new("NAME").required(true))
-        .arg(part("state", "Only the state"))
-        .arg(part("members", "Only the state and the members"))
+        .about("Show a group's state, members, committed offsets, consumer lag and rebalance history")
+        .arg(Arg::new("NAME").required(true).help("Group ID"))
+        .arg(part("state", "Show only the state"))
+        .arg(part("members", "Show only the state and the members"))
         .arg(part(
             "events",
-            "State, members and last events: who joined, left or timed out, and why the group rebalanced",
+            "Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each rebalance",
         ))
         .arg(json_flag())
         .arg(cluster::bootstrap())
@@ -133,7 +133,7 @@ async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets
 fn events(described: &DescribedGroup) -> Result<&[GroupEvent], Failure> {
     described.events.as_deref().ok_or_else(|| {
         let text = format!(
-            "{} does not tell events: only Chronik's coordinators remember them",
+            "the coordinator at {} does not report group events: --events needs a Chronik broker",
             described.coordinator
         );
         Failure::new(ExitCode::Failure, text)
@@ -259,7 +259,14 @@ fn table_of_partitions(rows: &[Row]) -> String {
             or_dash(row.member.clone()),
         ]
     });
-    let header = ["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER"];
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "CURRENT OFFSET",
+        "END OFFSET",
+        "LAG",
+        "MEMBER",
+    ];
     table(&header, &[1, 2, 3, 4], rows)
 }
 
@@ -281,7 +288,7 @@ fn advice(described: &DescribedGroup, rows: &[Row]) -> Option<String> {
     let topics = beyond.iter();
     let topics = topics.map(|(topic, ids)| format!("--topic {topic}:{}", ids.join(",")));
     Some(format!(
-        "the group has committed beyond the end of {partitions} and will go on there as its auto.offset.reset says; to read from the start: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
+        "the committed offset is beyond the end of {partitions} and consumers will apply auto.offset.reset; to consume from the beginning: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
         described.group,
         topics.collect::<Vec<_>>().join(" "),
         described.coordinator

@@ -1,4 +1,4 @@
-//! `chronik group reset-offsets`: moves where a group without members goes on.
+//! `chronik group reset-offsets`: resets the committed offsets of an empty group.
 //!
 //! Shows what it would do; `--execute` does it. A position outside of a partition is moved to its
 //! nearest end, as Kafka's tool does, and a line says so. Of all that a group has committed, partitions
@@ -21,23 +21,23 @@ use cluster::explain;
 
 pub(super) fn command() -> Command {
     Command::new("reset-offsets")
-        .about("Move where a group goes on; shows what it would do without --execute")
+        .about("Reset committed offsets (dry run by default)")
         .after_help(
             "Example: chronik group reset-offsets billing --topic orders --to earliest --execute",
         )
-        .arg(Arg::new("NAME").required(true))
+        .arg(Arg::new("NAME").required(true).help("Group ID; the group must have no active members"))
         .arg(
             Arg::new("topic")
                 .long("topic")
                 .value_name("TOPIC[:PARTITION,...]")
                 .action(ArgAction::Append)
-                .help("Which partitions; repeatable"),
+                .help("Topic to reset, optionally only the listed partitions; repeatable"),
         )
         .arg(
             Arg::new("all-topics")
                 .long("all-topics")
                 .action(ArgAction::SetTrue)
-                .help("Every partition that the group has committed"),
+                .help("Reset all partitions for which the group has a committed offset"),
         )
         .group(
             ArgGroup::new("which")
@@ -49,7 +49,7 @@ pub(super) fn command() -> Command {
                 .long("to")
                 .value_name("WHERE")
                 .allow_hyphen_values(true)
-                .help("earliest, latest, an offset, or a time: 2026-11-21T16:00:00Z, -15m"),
+                .help("New position: earliest, latest, an offset, or a time (2026-11-21T16:00:00Z, -15m)"),
         )
         .arg(
             Arg::new("shift-by")
@@ -57,7 +57,7 @@ pub(super) fn command() -> Command {
                 .value_name("N")
                 .allow_hyphen_values(true)
                 .value_parser(value_parser!(i64))
-                .help("So many records on, or back if it is negative"),
+                .help("Shift the committed offsets by N; a negative N rewinds"),
         )
         .group(
             ArgGroup::new("where")
@@ -68,7 +68,7 @@ pub(super) fn command() -> Command {
             Arg::new("execute")
                 .long("execute")
                 .action(ArgAction::SetTrue)
-                .help("Do it"),
+                .help("Commit the new offsets; without this flag they are only shown"),
         )
         .arg(json_flag())
         .arg(cluster::bootstrap())
@@ -104,8 +104,9 @@ impl Target {
         {
             return Ok(Self::At(Offset::new(offset)));
         }
-        let millis = parse_time(text, now)
-            .map_err(|error| format!("--to: earliest, latest, an offset or a time; {error}"))?;
+        let millis = parse_time(text, now).map_err(|error| {
+            format!("--to: expected earliest, latest, an offset or a time; {error}")
+        })?;
         Ok(Self::Since(Timestamp::from_millis(millis)))
     }
 }
@@ -130,16 +131,16 @@ impl Position {
         }
     }
 
-    /// Says so where it is another one than was asked for.
+    /// A line for the user if the requested offset was out of range.
     fn remark(self, topic: &str, partition: PartitionId) -> Option<String> {
         let Self { asked, nearest } = self;
         let end = match asked.cmp(&nearest.get()) {
-            Ordering::Less => "begins",
+            Ordering::Less => "earliest",
             Ordering::Equal => return None,
-            Ordering::Greater => "ends",
+            Ordering::Greater => "latest",
         };
         Some(format!(
-            "{topic}-{partition} {end} at {nearest}: that is taken instead of {asked}"
+            "{topic}-{partition}: offset {asked} is out of range; using the {end} offset, {nearest}"
         ))
     }
 }
@@ -157,7 +158,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let topics = client.all_topics().await.map_err(explain)?;
         let (wanted, gone) = committed(&before, &topics);
         if !gone.is_empty() {
-            eprintln!("left out, as they are no longer there: {}", gone.join(", "));
+            eprintln!(
+                "skipped partitions that no longer exist: {}",
+                gone.join(", ")
+            );
         }
         wanted
     } else {
@@ -175,8 +179,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 
 async fn execute(client: &Client, group: &str, after: &Positions) -> Outcome {
     let has_members = || {
-        let text =
-            format!("group {group} has members: stop them first, they would go on where they are");
+        let text = format!("group {group} has active members: stop them before resetting offsets");
         Failure::new(ExitCode::Failure, text)
     };
     if after.is_empty() {
@@ -226,7 +229,7 @@ async fn named(client: &Client, args: &ArgMatches) -> Result<Wanted, Failure> {
         };
         let partitions = match numbers {
             Some(numbers) => parse_numbers(numbers).ok_or_else(|| {
-                let text = format!("--topic {text}: write TOPIC or TOPIC:0,2");
+                let text = format!("--topic {text}: expected TOPIC or TOPIC:0,2");
                 Failure::new(ExitCode::Usage, text)
             })?,
             None => found.partitions.keys().copied().collect(),
@@ -312,7 +315,7 @@ fn show(args: &ArgMatches, before: &GroupOffsets, after: &Positions) -> Outcome 
         return out.flush();
     }
     if after.is_empty() {
-        out.line("nothing to reset: the group has committed none of these partitions")?;
+        out.line("nothing to reset: the group has no committed offsets for these partitions")?;
         return out.flush();
     }
     let rows = after.iter().map(|((topic, partition), position)| {
@@ -324,7 +327,7 @@ fn show(args: &ArgMatches, before: &GroupOffsets, after: &Positions) -> Outcome 
             position.nearest.to_string(),
         ]
     });
-    let header = ["TOPIC", "PARTITION", "BEFORE", "AFTER"];
+    let header = ["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"];
     out.line(&table(&header, &[1, 2, 3], rows))?;
     for ((topic, partition), position) in after {
         if let Some(remark) = position.remark(topic, *partition) {
@@ -332,7 +335,7 @@ fn show(args: &ArgMatches, before: &GroupOffsets, after: &Positions) -> Outcome 
         }
     }
     if !executed {
-        out.line("nothing was changed; add --execute to do it")?;
+        out.line("dry run, nothing was changed; add --execute to commit these offsets")?;
     }
     out.flush()
 }
@@ -384,10 +387,10 @@ mod tests {
             let position = Position::new(asked, Offset::new(2), Offset::new(5));
             position.remark("read", PartitionId::new(0))
         };
-        let below = "read-0 begins at 2: that is taken instead of -99996";
+        let below = "read-0: offset -99996 is out of range; using the earliest offset, 2";
         assert_eq!(moved(-99_996).as_deref(), Some(below));
         assert_eq!([moved(2), moved(5)], [None, None]);
-        let above = "read-0 ends at 5: that is taken instead of 99999";
+        let above = "read-0: offset 99999 is out of range; using the latest offset, 5";
         assert_eq!(moved(99_999).as_deref(), Some(above));
     }
 

@@ -64,7 +64,7 @@ impl Input {
                     None => (None, piece),
                     Some(separator) => {
                         let (key, rest) = split(piece, separator.as_bytes())
-                            .ok_or_else(|| format!("there is no key separator {separator:?}"))?;
+                            .ok_or_else(|| format!("missing key separator {separator:?}"))?;
                         (Some(Bytes::copy_from_slice(key)), rest)
                     }
                 };
@@ -129,7 +129,7 @@ mod tests {
             (Some(String::new()), Some(String::new()))
         );
         let error = input.record(b"k:v", 0).unwrap_err();
-        assert_eq!(error, "there is no key separator \"::\"");
+        assert_eq!(error, "missing key separator \"::\"");
     }
 
     #[test]

@@ -127,19 +127,19 @@ impl Described {
             "PARTITION",
             "LEADER",
             "REPLICAS",
-            "IN SYNC",
-            "START",
-            "END",
+            "ISR",
+            "START OFFSET",
+            "END OFFSET",
             "SIZE",
         ];
         let mut storage = self.storage.values();
         let is_compacted = storage.clone().any(|log| log.compaction.is_some());
         let is_deleted_from = storage.any(|log| log.next_deletion.is_some());
         if is_compacted {
-            header.extend(["DIRTY", "COMPACTED"]);
+            header.extend(["DIRTY", "LAST COMPACTION"]);
         }
         if is_deleted_from {
-            header.push("DELETED NEXT");
+            header.push("NEXT DELETION");
         }
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.topic.partitions.iter().map(|(id, partition)| {
@@ -169,7 +169,7 @@ impl Described {
         for (id, log) in &self.storage {
             let compaction = log.compaction.as_ref();
             if let Some(why) = compaction.and_then(|state| state.uncleanable.as_ref()) {
-                text += &format!("\npartition {id} is not compacted any more: {why}");
+                text += &format!("\npartition {id} is uncleanable, compaction has stopped: {why}");
             }
         }
         text
@@ -227,20 +227,22 @@ fn dirty(compaction: &CompactionState) -> String {
 fn compacted(compaction: &CompactionState) -> String {
     if let Some(running) = compaction.running {
         let (read, total) = (size(running.read_bytes), size(running.total_bytes));
-        return format!("now: {read} of {total} read");
+        return format!("running: {read} of {total} read");
     }
     match (&compaction.uncleanable, compaction.last) {
-        (Some(_), _) => "stopped: damaged".to_owned(),
+        (Some(_), _) => "stopped: corrupt log".to_owned(),
         (None, Some(last)) => rfc3339(last.as_millis()),
         // The node remembers runs since its start, and the log how far they came.
-        (None, None) if compaction.upto > Offset::ZERO => format!("up to {}", compaction.upto),
+        (None, None) if compaction.upto > Offset::ZERO => {
+            format!("up to offset {}", compaction.upto)
+        }
         (None, None) => "never".to_owned(),
     }
 }
 
 /// What goes, and when.
 fn deleted_next(next: &NextDeletion) -> String {
-    let what = format!("{} up to {}", size(next.bytes), next.upto);
+    let what = format!("{} up to offset {}", size(next.bytes), next.upto);
     let due = next.due.map(|due| rfc3339(due.as_millis()));
     let after = next.after_bytes.map(size);
     match (due, after) {
@@ -405,7 +407,7 @@ mod tests {
               chronik.durability=quorum-fsync (default)
             PARTITION  LEADER  REPLICAS  IN SYNC  START   END       SIZE  DIRTY            COMPACTED
                     0       1  1,2       1            5  1205  120.5 KiB  100% of 2.0 KiB  now: 1.0 KiB of 4.0 KiB read
-                    1       -  1,2       1            -     -        0 B  100% of 2.0 KiB  stopped: damaged
+                    1       -  1,2       1            -     -        0 B  100% of 2.0 KiB  stopped: corrupt log
             partition 1 is not compacted any more: /data/orders-1/0.log: byte 7: no batch begins here"#]].assert_eq(&topic.text());
         let running = &topic.json()["partitions"][0]["compaction"]["running"];
         assert_eq!(running["read_bytes"], 1024);

@@ -96,7 +96,7 @@ async fn a_lone_node_is_a_healthy_cluster() {
     node.kill();
     let output = status(&address, &["--wait-healthy", "300ms"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output.stderr).contains("nothing listens on"));
+    assert!(said(&output.stderr).contains("connection refused by"));
 }
 
 /// Looks until the cluster is as wanted.
@@ -178,7 +178,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     roles.sort_unstable();
     assert_eq!(roles, ["controller", "voter", "voter"], "{told:#}");
     let notes = told["notes"].to_string();
-    let is_named = notes.contains("single replica") && notes.contains(": single");
+    let is_named = notes.contains("replication factor 1") && notes.contains(": single");
     assert!(is_named, "{told:#}");
     let leader = cluster.client(1).await.describe_quorum().await;
     let leader = leader.unwrap().leader;
@@ -235,7 +235,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     cluster.kill(leader);
     let leaderless = |told: &Value| {
         let problems = told["problems"].to_string();
-        problems.contains("the metadata log has no leader")
+        problems.contains("the metadata quorum has no reachable leader")
     };
     let last = cluster.address(others[1]);
     let told = until("the last node misses a leader", &last, leaderless);

@@ -21,7 +21,7 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
             .find(|line| line.starts_with("log.retention.ms"));
         let source = target[0].trim_start_matches("--");
         let cells: Vec<_> = line.unwrap().split_whitespace().collect();
-        assert_eq!(cells, ["log.retention.ms", "60000", source, "at", "once"]);
+        assert_eq!(cells, ["log.retention.ms", "60000", source, "immediate"]);
         let (code, _) = config(&node, &with("unset", &["log.retention.ms"]));
         assert_eq!(code, Some(0));
     }
@@ -34,10 +34,10 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
             "share.isolation.level=read_committed",
         ],
     );
-    let said = "changed group g\nshare.isolation.level: no effect: there are no share groups yet\n";
+    let said = "updated the settings of group g\nshare.isolation.level: no effect: share groups are not supported yet\n";
     assert_eq!((code, text.as_str()), (Some(0), said));
     let (_, text) = config(&node, &["describe", "--group", "g", "--json"]);
-    let expected = "[{\"name\":\"share.isolation.level\",\"no_effect\":\"there are no share groups yet\",\"read_only\":false,\"sensitive\":false,\"source\":\"group\",\"value\":\"read_committed\"}]\n";
+    let expected = "[{\"name\":\"share.isolation.level\",\"no_effect\":\"share groups are not supported yet\",\"read_only\":false,\"sensitive\":false,\"source\":\"group\",\"value\":\"read_committed\"}]\n";
     assert_eq!(text, expected);
     let (_, text) = config(&node, &["describe", "--broker", "1", "--all"]);
     assert!(text.lines().count() > 300, "{text}");
@@ -52,7 +52,7 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
         (code, text.as_str()),
         (
             Some(1),
-            "chronik: there is no broker 9 (BROKER_ID_NOT_REGISTERED)\n"
+            "chronik: broker 9 does not exist (BROKER_ID_NOT_REGISTERED)\n"
         )
     );
 }
@@ -61,7 +61,7 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
 fn a_setting_that_does_nothing_is_kept_and_told_with_the_reason() {
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let reason = "no effect: one runtime serves everything, with a thread for each core";
+    let reason = "no effect: all work shares one thread pool with a thread per CPU core";
     let (code, text) = config(&node, &["set", "--cluster", "num.io.threads=4"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains(reason), "{text}");

@@ -69,7 +69,10 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     let node = start(&dir);
     let connection = connect(&node).await;
     let (_, text) = group(&node, &["list"]);
-    assert_eq!(text, "no groups; a consumer with a group.id makes one\n");
+    assert_eq!(
+        text,
+        "no groups; a group is created when a consumer with a group.id connects\n"
+    );
     read_three_of_five(&connection, "billing").await;
 
     let (_, text) = group(&node, &["list"]);
@@ -116,7 +119,7 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     assert_eq!(done, json!({"executed": true, "offsets": [row]}));
     // There is nothing before the start and behind the end.
     let (_, text) = reset(&["--topic", "read", "--shift-by", "-99999"]);
-    let said = "read-0 begins at 0: that is taken instead of -99995\n";
+    let said = "read-0: offset -99995 is out of range; using the earliest offset, 0\n";
     assert!(text.contains(said), "{text}");
     let done = told(&node, &[&all[..], &["--shift-by", "7"]].concat());
     assert_eq!(done["offsets"][0]["asked"], 11);
@@ -159,7 +162,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
     // Nothing is committed yet.
     let (code, text) = group(&node, &reset.split(' ').collect::<Vec<_>>());
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("group living has members"), "{text}");
+    assert!(text.contains("group living has active members"), "{text}");
     assert_eq!(commit(&connection, "living", who, "read", 0).await, "NONE");
     let described = told(&node, &["describe", "living"]);
     assert_eq!(described["state"], "Stable");
@@ -168,7 +171,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
         let args: Vec<_> = args.split(' ').collect();
         let (code, text) = group(&node, &args);
         assert_eq!(code, Some(1), "{text}");
-        assert!(text.contains("group living has members"), "{text}");
+        assert!(text.contains("group living has active members"), "{text}");
     }
     assert_eq!(committed(&connection, "living", "read").await, 0);
 }

@@ -47,8 +47,11 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     let waits = status(&cluster.address(1), &[]);
     assert_eq!(waits.status.code(), Some(1));
     let text = said(&waits.stdout);
-    assert!(text.contains("the metadata log has no leader"), "{text}");
-    let emptied = "node 2 and node 3 came with an empty directory";
+    assert!(
+        text.contains("the metadata quorum has no reachable leader"),
+        "{text}"
+    );
+    let emptied = "node 2 and node 3 started with an empty data directory";
     assert!(text.contains(emptied), "{text}");
 
     cluster.kill(2);

@@ -1,0 +1,137 @@
+//! Generates `docs/cli.md` from the command tree, and fails when that page is out of date.
+
+use chronik_server::settings::Setting;
+use clap::{Arg, Command};
+
+const INTRODUCTION: &str = "\
+# Command-line reference
+
+<!-- Generated from the command tree. Update with: UPDATE_EXPECT=1 cargo test -p chronik --bin chronik reference -->
+
+Every command prints its part of this page with `--help`. `chronik --version` prints the version, the commit,
+the Kafka protocol version and the disk format. Errors go to standard error.
+
+- A **duration** is an integer with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
+- A **time** is RFC 3339 with a time zone (`2026-11-21T16:00:00Z`), `now`, or a duration before now (`-15m`).
+";
+
+const ENVIRONMENT: &str = "
+## Environment variables
+
+A flag takes precedence over its variable.
+
+| Variable | Description |
+|---|---|
+| `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
+| `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |
+| other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). A command that reads node settings rejects unknown ones. |
+| `NOTIFY_SOCKET`, `WATCHDOG_USEC` | Set by systemd. `chronik start` reports readiness and sends watchdog pings. |
+";
+
+fn page() -> String {
+    let mut root = super::command();
+    root.build();
+    let commands = leaves(&root, "chronik");
+    let mut text = format!("{INTRODUCTION}\n| Command | Description |\n|---|---|\n");
+    for (path, command) in &commands {
+        let about = command.get_about().expect("every command has a summary");
+        text += &format!("| [`{path}`](#{}) | {about} |\n", path.replace(' ', "-"));
+    }
+    let exit_codes = super::EXIT_CODES.trim_start_matches("Exit codes:\n");
+    text += &format!("\n## Exit codes\n\n```text\n{exit_codes}\n```\n{ENVIRONMENT}");
+    for (path, command) in &commands {
+        text += &section(path, command);
+    }
+    text
+}
+
+/// The commands that can be run, each with its full name.
+fn leaves<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
+    if !command.has_subcommands() {
+        return vec![(path.to_owned(), command)];
+    }
+    let children = command.get_subcommands();
+    children
+        .filter(|child| child.get_name() != "help")
+        .flat_map(|child| leaves(child, &format!("{path} {}", child.get_name())))
+        .collect()
+}
+
+fn section(path: &str, command: &Command) -> String {
+    let about = command.get_about().expect("every command has a summary");
+    let usage = command.clone().render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage: ");
+    let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
+    // The flags of node settings are listed once, under `chronik start`.
+    let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
+    let (repeated, listed): (Vec<_>, Vec<_>) =
+        args.partition(|arg| setting(arg).is_some() && path != "chronik start");
+    if !listed.is_empty() {
+        text += "\n| Argument | Default | Variable | Description |\n|---|---|---|---|\n";
+        text.extend(listed.into_iter().map(row));
+    }
+    if !repeated.is_empty() {
+        text +=
+            "\nAlso accepts the flags of [`chronik start`](#chronik-start), except `--config`.\n";
+    }
+    if let Some(notes) = command.get_after_help() {
+        text += &format!("\n```text\n{notes}\n```\n");
+    }
+    text
+}
+
+fn setting(arg: &Arg) -> Option<&'static Setting> {
+    Setting::by_name(arg.get_id().as_str())
+}
+
+fn row(arg: &Arg) -> String {
+    let code = |text: &str| match text {
+        "" => String::new(),
+        text => format!("`{text}`"),
+    };
+    let mut name = code(&arg.to_string());
+    for alias in arg.get_all_aliases().unwrap_or_default() {
+        name += &format!(" (alias `--{alias}`)");
+    }
+    let cells = match setting(arg) {
+        Some(setting) => [
+            name,
+            code(setting.default),
+            code(&setting.variable()),
+            format!("{} Sets `{}`.", setting.doc, setting.name),
+        ],
+        None => {
+            let (description, described_default) = description(arg);
+            let defaults = arg.get_default_values().iter();
+            let mut defaults = defaults.filter(|_| arg.get_action().takes_values());
+            let default = defaults.next().map(|value| code(&value.to_string_lossy()));
+            let variable = arg.get_env().unwrap_or_default().to_string_lossy();
+            let default = default.or(described_default).unwrap_or_default();
+            [name, default, code(&variable), description]
+        }
+    };
+    let cells = cells.map(|cell| cell.replace('|', "\\|"));
+    format!("| {} |\n", cells.join(" | "))
+}
+
+/// The help of an argument with its possible values, and the default that the help describes in words.
+fn description(arg: &Arg) -> (String, Option<String>) {
+    let help = arg.get_help();
+    let help = help.unwrap_or_else(|| panic!("{arg} has no help"));
+    let help = help.to_string();
+    let (mut text, default) = match help.split_once(" [default: ") {
+        Some((text, default)) => (format!("{text}."), default.strip_suffix(']')),
+        None => (format!("{help}."), None),
+    };
+    let values = arg.get_possible_values();
+    let values: Vec<_> = values.iter().map(|value| value.get_name()).collect();
+    if !values.is_empty() {
+        text += &format!(" Values: `{}`.", values.join("`, `"));
+    }
+    (text, default.map(str::to_owned))
+}
+
+#[test]
+fn the_reference_page_lists_every_command_and_flag() {
+    expect_test::expect_file!["../../../../docs/cli.md"].assert_eq(&page());
+}
