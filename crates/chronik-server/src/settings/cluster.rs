@@ -81,7 +81,7 @@ pub(super) fn check_secret(text: &[u8]) -> Result<(), String> {
     match text.len() {
         0 | SECRET_BYTES_MIN.. => Ok(()),
         length => Err(format!(
-            "has {length} bytes, and anything below {SECRET_BYTES_MIN} can be guessed; `head -c 32 /dev/urandom | base64` makes one"
+            "is too short ({length} bytes, the minimum is {SECRET_BYTES_MIN}); generate one with `head -c 32 /dev/urandom | base64`"
         )),
     }
 }
@@ -108,7 +108,7 @@ fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
     let remote = listed.iter().find(|voter| !is_local(voter));
     if let (Some(local), Some(remote)) = (local, remote) {
         return Err(format!(
-            "node {} at {} could not reach node {} at {}, which is an address for one machine only",
+            "node {} at {} cannot reach node {} at {}, which is a loopback address",
             remote.node_id, remote.endpoint, local.node_id, local.endpoint
         ));
     }
@@ -116,7 +116,7 @@ fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
 }
 
 fn parse_voter(text: &str) -> Result<Listed, String> {
-    let invalid = || format!("{text:?} is no voter; write ID@HOST:PORT, separated by commas");
+    let invalid = || format!("{text:?} is not a valid voter; expected ID@HOST:PORT, separated by commas");
     let (id, address) = text.split_once('@').ok_or_else(invalid)?;
     let id = id.parse::<i32>().ok().filter(|id| *id >= 0);
     let mut endpoint = Endpoint::parse(address).map_err(|_| invalid())?;
@@ -124,7 +124,7 @@ fn parse_voter(text: &str) -> Result<Listed, String> {
     endpoint.host.make_ascii_lowercase();
     if endpoint.is_wildcard() || endpoint.port == 0 {
         return Err(format!(
-            "{text:?} is no address that another node could connect to"
+            "{text:?} has a wildcard host or port 0, which other nodes cannot connect to"
         ));
     }
     Ok(Listed {
@@ -163,7 +163,7 @@ impl Reader<'_> {
         if let Some(other) = remote.next().filter(|_| has_others) {
             if let Some(own) = place.reached_at.as_ref().filter(|own| own.is_loopback()) {
                 let text = format!(
-                    "{other} could not reach {own}; pass --internal-listen with an address of this machine"
+                    "{other} cannot reach the loopback address {own}; pass --internal-listen with a routable address of this machine"
                 );
                 return Err(self.invalid(LISTENER, &text));
             }
@@ -195,12 +195,12 @@ impl Reader<'_> {
         match (has_secret, file, opened_for) {
             (true, "", _) => Ok(None),
             (true, ..) => {
-                let text = "chronik.cluster.secret.file is given too; leave one of them out";
+                let text = "chronik.cluster.secret.file is also set; set only one of them";
                 Err(self.invalid("chronik.cluster.secret", text))
             }
             (false, "", Some(setting)) if !internal.is_loopback() => {
                 let text = format!(
-                    "other machines can reach {internal}, and could pass for a node: give all nodes the same secret (--cluster-secret-file FILE)"
+                    "the internal listener {internal} is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
                 );
                 Err(self.invalid(setting, &text))
             }
@@ -212,7 +212,7 @@ impl Reader<'_> {
     fn not_listed(&self, node_id: NodeId, listed: &[Listed]) -> InvalidSetting {
         let ids: Vec<_> = listed.iter().map(|v| v.node_id.to_string()).collect();
         let text = format!(
-            "this is node {node_id}, and the list has {}: give this node one of these ids (--node-id), or list it; one more node of their cluster says where it is (--internal-listen) and whom to join (--join)",
+            "node {node_id} is not among the voters ({}): pass one of these IDs with --node-id, or add this node to the list; to add a broker to an existing cluster, pass --internal-listen and --join",
             ids.join(", ")
         );
         self.invalid(VOTERS, &text)
@@ -236,7 +236,7 @@ impl Reader<'_> {
         let given = self.endpoints(LISTENER)?.pop();
         let told = self.endpoints(ADVERTISED)?.pop();
         if let Some(told) = told.as_ref().filter(|told| told.address() != own.address()) {
-            let text = format!("{told}, but chronik.voters has this node at {own}");
+            let text = format!("{told} differs from this node's address in chronik.voters, {own}");
             return Err(self.invalid(ADVERTISED, &text));
         }
         let internal = given.unwrap_or_else(|| listens_for(own));
@@ -244,7 +244,7 @@ impl Reader<'_> {
             internal.port == own.port && (own.is_loopback() || !internal.is_loopback());
         if !is_reached && told.is_none() {
             let text = format!(
-                "{internal} is not where the others connect, which is {own}; if something forwards one to the other, say so with --internal-advertise {own}"
+                "{internal} differs from the address that other nodes connect to, {own}; behind NAT or port forwarding, pass --internal-advertise {own}"
             );
             return Err(self.invalid(LISTENER, &text));
         }
@@ -278,7 +278,7 @@ impl Reader<'_> {
         };
         if let Some(listener) = listeners.first().filter(|_| listeners.iter().all(is_local)) {
             let text = format!(
-                "clients of other machines cannot reach {listener}, and those of this one would look for every node here; pass --listen 0.0.0.0:{}",
+                "{listener} is a loopback address, but the cluster spans several machines and clients must reach every broker; pass --listen 0.0.0.0:{}",
                 listener.port
             );
             return Err(self.invalid("listeners", &text));
@@ -350,7 +350,7 @@ mod tests {
         refused(
             &voters("1@a:1,a:2"),
             &expect![[
-                r#"chronik.voters (command line): "1@a:1,a:2": "a:2" is no voter; write ID@HOST:PORT, separated by commas"#
+                r#"chronik.voters (command line): "1@a:1,a:2": "a:2" is not a valid voter; expected ID@HOST:PORT, separated by commas"#
             ]],
         );
         refused(
@@ -366,7 +366,7 @@ mod tests {
         refused(
             &voters("1@0.0.0.0:1"),
             &expect![[
-                r#"chronik.voters (command line): "1@0.0.0.0:1": "1@0.0.0.0:1" is no address that another node could connect to"#
+                r#"chronik.voters (command line): "1@0.0.0.0:1": "1@0.0.0.0:1" has a wildcard host or port 0, which other nodes cannot connect to"#
             ]],
         );
         refused(
@@ -404,7 +404,7 @@ mod tests {
         refused(
             &[remote, open, secret, ("chronik.cluster.secret.file", "f")],
             &expect![
-                "chronik.cluster.secret (command line): chronik.cluster.secret.file is given too; leave one of them out"
+                "chronik.cluster.secret (command line): chronik.cluster.secret.file is also set; set only one of them"
             ],
         );
         let config = resolve(&[remote, open, secret]).unwrap();

@@ -30,11 +30,11 @@ impl fmt::Display for InvalidEndpoint {
         match self {
             Self::NotAnAddress(text) => write!(
                 f,
-                "{text:?} is not an address; write HOST:PORT, NAME=HOST:PORT or [IPV6]:PORT"
+                "{text:?} is not a valid address; expected HOST:PORT, NAME=HOST:PORT or [IPV6]:PORT"
             ),
             Self::NotSecured(text) => write!(
                 f,
-                "{text:?} promises encryption or authentication, and there is neither yet: whoever reaches the port can read and write everything; if that is meant, call it PLAINTEXT"
+                "{text:?} needs TLS or SASL, which are not supported yet: any client that can reach the port could read and write all data; to accept that, name the listener PLAINTEXT"
             ),
         }
     }
@@ -192,7 +192,7 @@ mod tests {
         for bad in ["SSL://:9093", "sasl_ssl=h:9093", "Sasl_Plaintext://h:9093"] {
             let error = Endpoint::parse(bad).unwrap_err();
             assert_eq!(error, InvalidEndpoint::NotSecured(bad.to_owned()));
-            assert!(error.to_string().contains("call it PLAINTEXT"), "{error}");
+            assert!(error.to_string().contains("name the listener PLAINTEXT"), "{error}");
         }
         assert!(Endpoint::parse("SSL_PROXY://h:9093").is_ok());
     }

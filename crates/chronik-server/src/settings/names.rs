@@ -51,9 +51,9 @@ fn unknown_to_brokers(name: &str) -> Option<String> {
     }
     let near = nearest(name, BROKER_CONFIGS.iter().map(|row| row.name));
     Some(match near {
-        Some(near) => format!("no such setting; did you mean {near}?"),
+        Some(near) => format!("unknown setting; did you mean {near}?"),
         None => {
-            "no such setting; `chronik config describe --broker ID --all` lists them".to_owned()
+            "unknown setting; `chronik config describe --broker ID --all` lists them".to_owned()
         }
     })
 }
@@ -63,22 +63,22 @@ pub(super) fn unknown_to_nodes(name: &str) -> String {
     let renamed = RENAMED.iter().find(|(kafkas, ..)| *kafkas == name);
     if let Some((_, ours, factor)) = renamed {
         return match *factor {
-            1 => format!("no such setting; set {ours}"),
-            factor => format!("no such setting; set {ours}, to {factor} times the value"),
+            1 => format!("unknown setting; use {ours}"),
+            factor => format!("unknown setting; use {ours} and multiply the value by {factor}"),
         };
     }
     if name == "log.dir" {
-        return "no such setting; set log.dirs".to_owned();
+        return "unknown setting; use log.dirs".to_owned();
     }
     if is_kept_by_cluster(name) {
-        return format!("the cluster keeps it: `chronik config set --cluster {name}=VALUE`");
+        return format!("this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}=VALUE`");
     }
     if let Some(reason) = broker_setting_effect(name) {
-        return format!("has no effect here, take it out: {reason}");
+        return format!("has no effect in Chronik, remove it: {reason}");
     }
     match nearest(name, SETTINGS.iter().map(|setting| setting.name)) {
-        Some(near) => format!("no such setting; did you mean {near}?"),
-        None => "no such setting; `chronik config reference` lists them".to_owned(),
+        Some(near) => format!("unknown setting; did you mean {near}?"),
+        None => "unknown setting; `chronik config reference` lists them".to_owned(),
     }
 }
 
@@ -91,26 +91,11 @@ pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
         .into_iter()
         .filter(|other| other.len().abs_diff(name.len()) <= EDITS_MAX);
     of_like_length
-        .map(|other| (distance(other, name), other))
+        .map(|other| (strsim::levenshtein(other, name), other))
         .min()
         // Any two short names are a few edits apart.
         .filter(|(edits, _)| *edits <= EDITS_MAX && edits * 3 <= name.len())
         .map(|(_, near)| near)
-}
-
-/// Edits between two names (Levenshtein).
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let substituted = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
@@ -131,14 +116,14 @@ mod tests {
         ]
         .map(unknown_to_nodes);
         expect_test::expect![[r#"
-            no such setting; set log.retention.ms, to 3600000 times the value
-            no such setting; set node.id
-            no such setting; set log.dirs
-            has no effect here, take it out: one runtime serves everything, with a thread for each core
-            has no effect here, take it out: there is no authorization yet, and whoever reaches the node may read and change everything
-            the cluster keeps it: `chronik config set --cluster unclean.leader.election.enable=VALUE`
-            no such setting; did you mean node.id?
-            no such setting; `chronik config reference` lists them"#]]
+            unknown setting; use log.retention.ms, to 3600000 times the value
+            unknown setting; use node.id
+            unknown setting; use log.dirs
+            has no effect in Chronik, remove it: one runtime serves everything, with a thread for each core
+            has no effect in Chronik, remove it: there is no authorization yet, and whoever reaches the node may read and change everything
+            this is a dynamic cluster-wide setting: use `chronik config set --cluster unclean.leader.election.enable=VALUE`
+            unknown setting; did you mean node.id?
+            unknown setting; `chronik config reference` lists them"#]]
         .assert_eq(&told.join("\n"));
     }
 
@@ -159,8 +144,8 @@ mod tests {
         expect_test::expect![[r#"
             one runtime serves everything, with a thread for each core
             there is no TLS yet
-            no such setting; did you mean num.io.threads?
-            no such setting; `chronik config describe --broker ID --all` lists them
+            unknown setting; did you mean num.io.threads?
+            unknown setting; `chronik config describe --broker ID --all` lists them
             appends wait for the journal, whose files are allocated in full
             groups have the classic protocol only so far"#]]
         .assert_eq(&told.join("\n"));

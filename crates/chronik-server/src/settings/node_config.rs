@@ -182,20 +182,20 @@ impl NodeConfig {
         let read = Reader(&values);
         let listeners = read.endpoints("listeners")?;
         if listeners.is_empty() {
-            return Err(read.invalid("listeners", "names no address"));
+            return Err(read.invalid("listeners", "must contain at least one address"));
         }
         let mut names: Vec<_> = listeners.iter().map(|l| &l.name).collect();
         names.sort();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(read.invalid("listeners", "two listeners have the same name"));
+            return Err(read.invalid("listeners", "listener names must be unique"));
         }
         let mut advertised = read.endpoints("advertised.listeners")?;
         if let Some(stray) = advertised.iter().find(|a| !names.contains(&&a.name)) {
-            let text = format!("{} is not the name of a listener", stray.name);
+            let text = format!("{} does not match a name in listeners", stray.name);
             return Err(read.invalid("advertised.listeners", &text));
         }
         if let Some(wild) = advertised.iter().find(|a| a.is_wildcard()) {
-            let text = format!("{wild} is no address a client could connect to");
+            let text = format!("{wild} is a wildcard address, which clients cannot connect to");
             return Err(read.invalid("advertised.listeners", &text));
         }
         let http = read.endpoints("chronik.http.listener")?.pop();
@@ -259,7 +259,7 @@ impl NodeConfig {
     pub fn take_secret(&mut self, bytes: &[u8]) -> Result<(), String> {
         let secret = bytes.trim_ascii();
         if secret.is_empty() {
-            return Err("is empty; `head -c 32 /dev/urandom | base64` makes a secret".to_owned());
+            return Err("is empty; generate one with `head -c 32 /dev/urandom | base64`".to_owned());
         }
         check_secret(secret)?;
         self.cluster_secret = secret.to_vec();
@@ -313,7 +313,7 @@ impl Reader<'_> {
     fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
         let text = self.text(name);
         text.parse()
-            .map_err(|_| self.invalid(name, &format!("{text:?} cannot be read")))
+            .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))
     }
 
     fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
@@ -394,8 +394,8 @@ mod tests {
         assert_eq!(
             text,
             [
-                "node.idd (file): no such setting; did you mean node.id?",
-                "num.partitions (environment): \"many\": must be a whole number from 1 to 10000"
+                "node.idd (file): unknown setting; did you mean node.id?",
+                "num.partitions (environment): \"many\": must be an integer from 1 to 10000"
             ]
         );
     }

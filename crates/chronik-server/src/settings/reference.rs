@@ -1,0 +1,244 @@
+//! Generates `docs/configurations.md` from the tables of settings, and fails when that page is out of
+//! date.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config};
+use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, group_effect};
+use chronik_controller::topic_config::{Effect, TOPIC_CONFIGS};
+
+use super::{Kind, SETTINGS, Setting, is_kept_by_cluster};
+
+const INTRODUCTION: &str = r#"# Configuration reference
+
+<!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo test -p chronik-server --lib settings::reference -->
+
+Settings have their Kafka names; those that only Chronik has start with `chronik.`.
+
+| To set | Use |
+|---|---|
+| a node setting at startup | a flag of `chronik start`, an environment variable, or the TOML file of `--config FILE` |
+| a node setting without a restart | `chronik config set --cluster NAME=VALUE`, or `--broker ID` for one broker |
+| a topic setting | `chronik config set --topic TOPIC NAME=VALUE`, or `--config NAME=VALUE` of `chronik topic create` |
+
+Precedence, highest first: topic, `--broker`, `--cluster`, flag, environment variable, file, default.
+
+The TOML key is the setting's name. Quote fractions, and write lists as arrays or comma-separated strings:
+
+```toml
+node.id = 1
+listeners = ["0.0.0.0:9092"]
+log.cleaner.min.cleanable.ratio = "0.3"
+```
+
+`chronik config check FILE` validates a file, `chronik config import server.properties` converts a Kafka broker's
+file, and `chronik config describe` shows the current values and their sources.
+
+## Node settings
+
+"Live" says whether `chronik config set` changes the setting without a restart. Where Kafka 4.3.1 has a different
+default, it follows in parentheses.
+"#;
+
+const WITHOUT_EFFECT: &str = "
+## Kafka settings without effect
+
+These are reported by DescribeConfigs and `chronik config describe --all`, so that Kafka tools keep working. Those
+that Kafka can change at run time are validated and stored, except that `remote.storage.enable=true` is rejected.
+A node's TOML file rejects all of them, and `chronik config import` skips or converts them.
+";
+
+/// Kafka's defaults, where Chronik's differ.
+const KAFKA_DEFAULTS: &[(&str, &str)] = &[
+    ("default.replication.factor", "`1`"),
+    ("listeners", "`PLAINTEXT://:9092`"),
+    ("log.cleaner.dedupe.buffer.size", "`134217728`"),
+    ("log.cleaner.io.max.bytes.per.second", "unlimited"),
+    ("log.dirs", "none"),
+    ("min.insync.replicas", "`1`"),
+    ("node.id", "none"),
+];
+
+const CLUSTER: &str = "Node, listeners and cluster membership";
+const REPLICATION: &str = "Replication, failover and leader election";
+const LOGS: &str = "Topic defaults, retention and compaction";
+const GROUPS: &str = "Consumer groups and offsets";
+const RESOURCES: &str = "Connections, memory, disk and throttles";
+
+/// The heading under which a node setting is listed.
+fn heading(name: &str) -> &'static str {
+    let has_flag = Setting::by_name(name).is_some_and(|setting| setting.flag.is_some());
+    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
+    if has_flag || starts(&["chronik.cluster.", "initial.broker."]) {
+        CLUSTER
+    } else if starts(&["replica.", "broker.", "chronik.quorum.", "min.insync."])
+        || name.contains("leader.")
+    {
+        REPLICATION
+    } else if starts(&["group.", "offset"]) {
+        GROUPS
+    } else if starts(&["chronik.", "connections.", "socket."]) || name.contains("fetch.") {
+        RESOURCES
+    } else {
+        LOGS
+    }
+}
+
+fn page() -> String {
+    [INTRODUCTION, &nodes(), &topics(), &groups(), &no_effect()].concat()
+}
+
+fn nodes() -> String {
+    let mut text = String::new();
+    for title in [CLUSTER, REPLICATION, LOGS, GROUPS, RESOURCES] {
+        text += &format!(
+            "\n### {title}\n\n\
+             | Name and TOML key | Default | Values | Flag and variable | Live | Description |\n\
+             |---|---|---|---|---|---|\n"
+        );
+        for setting in SETTINGS.iter().filter(|s| heading(s.name) == title) {
+            let flag = setting.flag.map(|flag| format!("`--{flag}`, "));
+            text += &format!(
+                "| `{}` | {} | {} | {}`{}` | {} | {} |\n",
+                setting.name,
+                default(setting.name, setting.default, setting.doc),
+                values(setting.kind),
+                flag.unwrap_or_default(),
+                setting.variable(),
+                live(setting.name),
+                setting.doc,
+            );
+        }
+        let dynamic_only = BROKER_CONFIGS.iter().filter(|c| is_kept_by_cluster(c.name));
+        for config in dynamic_only.filter(|c| heading(c.name) == title) {
+            text += &format!(
+                "| `{}` | {} | {} | none, and not valid in the file | `--cluster` only | {} |\n",
+                config.name,
+                default(config.name, config.default.unwrap_or_default(), config.doc),
+                config.kind.name().to_lowercase(),
+                config.doc,
+            );
+        }
+    }
+    text
+}
+
+fn default(name: &str, value: &str, doc: &str) -> String {
+    let ours = match value {
+        _ if doc.contains("Default: ") => "see description".to_owned(),
+        "" => "none".to_owned(),
+        value => format!("`{value}`"),
+    };
+    match KAFKA_DEFAULTS.iter().find(|(of, _)| *of == name) {
+        Some((_, kafka)) => format!("{ours} (Kafka: {kafka})"),
+        None => ours,
+    }
+}
+
+fn values(kind: Kind) -> String {
+    match kind {
+        Kind::Int(min, max) | Kind::Optional(min, max) if max < i64::from(i32::MAX) => {
+            format!("{min} to {max}")
+        }
+        Kind::Int(min, _) | Kind::Optional(min, _) => format!("{} from {min}", kind.type_name()),
+        Kind::Ratio => "0 to 1".to_owned(),
+        Kind::Choice(words) => {
+            let words = words.iter().filter(|word| !word.is_empty());
+            let words: Vec<_> = words.map(|word| format!("`{word}`")).collect();
+            words.join(", ")
+        }
+        Kind::Endpoints => "`HOST:PORT`".to_owned(),
+        Kind::Voters => "`ID@HOST:PORT,...`".to_owned(),
+        Kind::Path => "path".to_owned(),
+        Kind::Text | Kind::Bool | Kind::Secret => kind.type_name().to_owned(),
+    }
+}
+
+fn live(name: &str) -> &'static str {
+    match name {
+        "chronik.log.level" => "as `broker-loggers` with `kafka-configs`",
+        "chronik.durability" => "per topic only",
+        "min.insync.replicas" => "`--cluster` only",
+        _ if broker_config(name).is_some_and(|row| row.effect == Effect::Dynamic) => "yes",
+        _ => "no",
+    }
+}
+
+fn topics() -> String {
+    let mut text = "\n## Topic settings\n\n\
+        A change takes effect immediately. A topic that sets no value inherits the node setting.\n\n\
+        | Name | Type | Default | Inherits | Description |\n|---|---|---|---|---|\n"
+        .to_owned();
+    let effective = TOPIC_CONFIGS.iter();
+    for config in effective.filter(|config| config.effect() == Effect::Dynamic) {
+        let inherited = config.broker_synonym.unwrap_or(config.name);
+        let is_effective = Setting::by_name(inherited).is_some() || is_kept_by_cluster(inherited);
+        let inherited = is_effective.then(|| format!("`{inherited}`"));
+        text += &format!(
+            "| `{}` | {} | {} | {} | {} |\n",
+            config.name,
+            config.kind.name().to_lowercase(),
+            default(config.name, config.default, config.doc),
+            inherited.unwrap_or_default(),
+            config.doc,
+        );
+    }
+    text
+}
+
+fn groups() -> String {
+    let effective = GROUP_CONFIGS.iter().map(|config| config.name);
+    let effective: Vec<_> = effective
+        .filter(|name| !matches!(group_effect(name), Some(Effect::None(_))))
+        .collect();
+    assert!(effective.is_empty(), "the page needs a table for {effective:?}");
+    format!(
+        "\n## Group settings\n\n\
+         No per-group setting has an effect yet: they all belong to group protocols other than the classic one.\n\
+         Classic groups follow the node settings under \"{GROUPS}\".\n"
+    )
+}
+
+fn no_effect() -> String {
+    let brokers = BROKER_CONFIGS.iter().map(|c| (c.name, c.effect));
+    let topics = TOPIC_CONFIGS.iter().map(|c| (c.name, c.effect()));
+    let groups = GROUP_CONFIGS.iter();
+    let groups = groups.filter_map(|c| Some((c.name, group_effect(c.name)?)));
+    let not_collected = Effect::None("client metrics are not collected");
+    let client_metrics = CLIENT_METRICS_CONFIGS.iter();
+    [
+        WITHOUT_EFFECT,
+        &by_reason("Broker", brokers),
+        &by_reason("Topic", topics),
+        &by_reason("Group", groups),
+        &by_reason("Client metrics", client_metrics.map(|c| (c.name, not_collected))),
+    ]
+    .concat()
+}
+
+/// One list item per reason, with the names that it applies to.
+fn by_reason(title: &str, configs: impl Iterator<Item = (&'static str, Effect)>) -> String {
+    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, effect) in configs {
+        if let Effect::None(reason) = effect {
+            names.entry(reason).or_default().push(name);
+        }
+    }
+    let mut text = format!("\n### {title}\n\n");
+    for (reason, names) in names {
+        text += &format!("- **{reason}:** `{}`\n", names.join("`, `"));
+    }
+    text
+}
+
+#[test]
+fn the_reference_page_lists_every_setting() {
+    let page = page();
+    let brokers = BROKER_CONFIGS.iter().map(|config| config.name);
+    let topics = TOPIC_CONFIGS.iter().map(|config| config.name);
+    let nodes = SETTINGS.iter().map(|setting| setting.name);
+    for name in brokers.chain(topics).chain(nodes) {
+        assert!(page.contains(&format!("`{name}`")), "{name}");
+    }
+    expect_test::expect_file!["../../../../docs/configurations.md"].assert_eq(&page);
+}
