@@ -325,7 +325,7 @@ pub const SETTINGS: &[Setting] = &[
         "MODE",
         "quorum-fsync",
         Kind::Choice(&["quorum-fsync", "quorum-memory"]),
-        "Default durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Read only when the cluster is formed; topics can override it.",
+        "Default durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Applied only when the cluster is formed; topics can override it.",
     ),
     flag(
         "chronik.log.level",

@@ -116,7 +116,8 @@ fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
 }
 
 fn parse_voter(text: &str) -> Result<Listed, String> {
-    let invalid = || format!("{text:?} is not a valid voter; expected ID@HOST:PORT, separated by commas");
+    let invalid =
+        || format!("{text:?} is not a valid voter; expected ID@HOST:PORT, separated by commas");
     let (id, address) = text.split_once('@').ok_or_else(invalid)?;
     let id = id.parse::<i32>().ok().filter(|id| *id >= 0);
     let mut endpoint = Endpoint::parse(address).map_err(|_| invalid())?;
@@ -372,13 +373,13 @@ mod tests {
         refused(
             &voters("1@localhost:1,2@b:1"),
             &expect![[
-                r#"chronik.voters (command line): "1@localhost:1,2@b:1": node 2 at b:1 could not reach node 1 at localhost:1, which is an address for one machine only"#
+                r#"chronik.voters (command line): "1@localhost:1,2@b:1": node 2 at b:1 cannot reach node 1 at localhost:1, which is a loopback address"#
             ]],
         );
         refused(
             &voters("2@a:1,3@b:1"),
             &expect![
-                "chronik.voters (command line): this is node 1, and the list has 2, 3: give this node one of these ids (--node-id), or list it; one more node of their cluster says where it is (--internal-listen) and whom to join (--join)"
+                "chronik.voters (command line): node 1 is not among the voters (2, 3): pass one of these IDs with --node-id, or add this node to the list; to add a broker to an existing cluster, pass --internal-listen and --join"
             ],
         );
     }
@@ -390,14 +391,14 @@ mod tests {
         refused(
             &[remote, open],
             &expect![
-                "chronik.voters (command line): other machines can reach [::]:9192, and could pass for a node: give all nodes the same secret (--cluster-secret-file FILE)"
+                "chronik.voters (command line): the internal listener [::]:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
             ],
         );
         let secret = ("chronik.cluster.secret", "fifteen letters");
         refused(
             &[remote, open, secret],
             &expect![
-                "chronik.cluster.secret (command line): has 15 bytes, and anything below 16 can be guessed; `head -c 32 /dev/urandom | base64` makes one"
+                "chronik.cluster.secret (command line): is too short (15 bytes, the minimum is 16); generate one with `head -c 32 /dev/urandom | base64`"
             ],
         );
         let secret = ("chronik.cluster.secret", "nobody else knows it");
@@ -422,14 +423,14 @@ mod tests {
         refused(
             &[join, secret, open],
             &expect![
-                "chronik.internal.listener (default): a:9192 could not reach 127.0.0.1:9192; pass --internal-listen with an address of this machine"
+                "chronik.internal.listener (default): a:9192 cannot reach the loopback address 127.0.0.1:9192; pass --internal-listen with a routable address of this machine"
             ],
         );
         let place = ("chronik.internal.listener", "d:9192");
         refused(
             &[join, place, open],
             &expect![
-                "chronik.join (command line): other machines can reach d:9192, and could pass for a node: give all nodes the same secret (--cluster-secret-file FILE)"
+                "chronik.join (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
             ],
         );
         let config = resolve(&[join, place, open, secret]).unwrap();
@@ -440,7 +441,7 @@ mod tests {
         refused(
             &[place],
             &expect![
-                "chronik.internal.listener (command line): other machines can reach d:9192, and could pass for a node: give all nodes the same secret (--cluster-secret-file FILE)"
+                "chronik.internal.listener (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
             ],
         );
     }
@@ -470,14 +471,14 @@ mod tests {
         refused(
             &[local, ("chronik.internal.listener", "127.0.0.1:9999")],
             &expect![
-                "chronik.internal.listener (command line): 127.0.0.1:9999 is not where the others connect, which is 127.0.0.1:9192; if something forwards one to the other, say so with --internal-advertise 127.0.0.1:9192"
+                "chronik.internal.listener (command line): 127.0.0.1:9999 differs from the address that other nodes connect to, 127.0.0.1:9192; behind NAT or port forwarding, pass --internal-advertise 127.0.0.1:9192"
             ],
         );
         let told = "chronik.internal.advertised.listener";
         refused(
             &[local, (told, "127.0.0.1:9999")],
             &expect![
-                "chronik.internal.advertised.listener (command line): 127.0.0.1:9999, but chronik.voters has this node at 127.0.0.1:9192"
+                "chronik.internal.advertised.listener (command line): 127.0.0.1:9999 differs from this node's address in chronik.voters, 127.0.0.1:9192"
             ],
         );
         let forwarded = [
@@ -492,7 +493,7 @@ mod tests {
                 ("chronik.cluster.secret.file", "f"),
             ],
             &expect![
-                "listeners (default): clients of other machines cannot reach 127.0.0.1:9092, and those of this one would look for every node here; pass --listen 0.0.0.0:9092"
+                "listeners (default): 127.0.0.1:9092 is a loopback address, but the cluster spans several machines and clients must reach every broker; pass --listen 0.0.0.0:9092"
             ],
         );
     }

@@ -192,7 +192,10 @@ mod tests {
         for bad in ["SSL://:9093", "sasl_ssl=h:9093", "Sasl_Plaintext://h:9093"] {
             let error = Endpoint::parse(bad).unwrap_err();
             assert_eq!(error, InvalidEndpoint::NotSecured(bad.to_owned()));
-            assert!(error.to_string().contains("name the listener PLAINTEXT"), "{error}");
+            assert!(
+                error.to_string().contains("name the listener PLAINTEXT"),
+                "{error}"
+            );
         }
         assert!(Endpoint::parse("SSL_PROXY://h:9093").is_ok());
     }

@@ -71,7 +71,9 @@ pub(super) fn unknown_to_nodes(name: &str) -> String {
         return "unknown setting; use log.dirs".to_owned();
     }
     if is_kept_by_cluster(name) {
-        return format!("this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}=VALUE`");
+        return format!(
+            "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}=VALUE`"
+        );
     }
     if let Some(reason) = broker_setting_effect(name) {
         return format!("has no effect in Chronik, remove it: {reason}");
@@ -116,11 +118,11 @@ mod tests {
         ]
         .map(unknown_to_nodes);
         expect_test::expect![[r#"
-            unknown setting; use log.retention.ms, to 3600000 times the value
+            unknown setting; use log.retention.ms and multiply the value by 3600000
             unknown setting; use node.id
             unknown setting; use log.dirs
-            has no effect in Chronik, remove it: one runtime serves everything, with a thread for each core
-            has no effect in Chronik, remove it: there is no authorization yet, and whoever reaches the node may read and change everything
+            has no effect in Chronik, remove it: all work shares one thread pool with a thread per CPU core
+            has no effect in Chronik, remove it: authorization is not supported yet, so any client that can connect has full access
             this is a dynamic cluster-wide setting: use `chronik config set --cluster unclean.leader.election.enable=VALUE`
             unknown setting; did you mean node.id?
             unknown setting; `chronik config reference` lists them"#]]
@@ -142,12 +144,12 @@ mod tests {
             why(Scope::Group, "consumer.session.timeout.ms"),
         ];
         expect_test::expect![[r#"
-            one runtime serves everything, with a thread for each core
-            there is no TLS yet
+            all work shares one thread pool with a thread per CPU core
+            TLS is not supported yet
             unknown setting; did you mean num.io.threads?
             unknown setting; `chronik config describe --broker ID --all` lists them
-            appends wait for the journal, whose files are allocated in full
-            groups have the classic protocol only so far"#]]
+            appends are synced through the journal, whose files are always preallocated
+            only the classic group protocol is supported so far"#]]
         .assert_eq(&told.join("\n"));
         for (scope, name) in [
             (Scope::Broker, "log.retention.ms"),

@@ -259,7 +259,9 @@ impl NodeConfig {
     pub fn take_secret(&mut self, bytes: &[u8]) -> Result<(), String> {
         let secret = bytes.trim_ascii();
         if secret.is_empty() {
-            return Err("is empty; generate one with `head -c 32 /dev/urandom | base64`".to_owned());
+            return Err(
+                "is empty; generate one with `head -c 32 /dev/urandom | base64`".to_owned(),
+            );
         }
         check_secret(secret)?;
         self.cluster_secret = secret.to_vec();

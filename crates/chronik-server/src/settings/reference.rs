@@ -191,7 +191,10 @@ fn groups() -> String {
     let effective: Vec<_> = effective
         .filter(|name| !matches!(group_effect(name), Some(Effect::None(_))))
         .collect();
-    assert!(effective.is_empty(), "the page needs a table for {effective:?}");
+    assert!(
+        effective.is_empty(),
+        "the page needs a table for {effective:?}"
+    );
     format!(
         "\n## Group settings\n\n\
          No per-group setting has an effect yet: they all belong to group protocols other than the classic one.\n\
@@ -211,7 +214,10 @@ fn no_effect() -> String {
         &by_reason("Broker", brokers),
         &by_reason("Topic", topics),
         &by_reason("Group", groups),
-        &by_reason("Client metrics", client_metrics.map(|c| (c.name, not_collected))),
+        &by_reason(
+            "Client metrics",
+            client_metrics.map(|c| (c.name, not_collected)),
+        ),
     ]
     .concat()
 }

@@ -388,7 +388,7 @@ fn unreachable_from_here(overview: &Overview) -> Vec<String> {
     });
     let remark = |(id, node): (&NodeId, &Node)| {
         let why = node.image.as_ref()?.as_ref().err()?;
-        Some(format!("node {id} is unreachable from this machine: {why}"))
+        Some(format!("node {id} did not respond to this command: {why}"))
     };
     nodes.filter_map(remark).collect()
 }

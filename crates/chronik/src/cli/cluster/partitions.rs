@@ -133,10 +133,10 @@ mod tests {
         stuck.command = Some("elect".to_owned());
         all.push(stuck);
         expect![[r#"
-            TOPIC               PARTITIONS  STATE             LEADER  REPLICAS  IN SYNC  WHY
-            orders              0           under-replicated  1       1,2,3     1,2      node 3 is fenced
-            __consumer_offsets  0-16, 18    under-replicated  1,2     1,2,3     1,2      node 3 is fenced
-            orders              1           under-replicated  1       1,2,3     1,2      node 3 is fenced; unless node 1 or node 2 comes back: `elect`"#]]
+            TOPIC               PARTITIONS  STATE             LEADER  REPLICAS  ISR  REASON
+            orders              0           under-replicated  1       1,2,3     1,2  node 3 is fenced
+            __consumer_offsets  0-16, 18    under-replicated  1,2     1,2,3     1,2  node 3 is fenced
+            orders              1           under-replicated  1       1,2,3     1,2  node 3 is fenced; restart node 1 or node 2, or run an unclean election, which may lose records: `elect`"#]]
         .assert_eq(&text(&all));
     }
 }

@@ -230,9 +230,9 @@ mod tests {
         expect_test::expect![[r#"
             num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
             chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
-            num.io.thread: no effect: no such setting; did you mean num.io.threads?
-            flush.ms: no effect: chronik.durability says what an acknowledgement promises, and the journal syncs accordingly
-            consumer.session.timeout.ms: no effect: groups have the classic protocol only so far"#]]
+            num.io.thread: no effect: unknown setting; did you mean num.io.threads?
+            flush.ms: no effect: flushing (fsync) is controlled by chronik.durability
+            consumer.session.timeout.ms: no effect: only the classic group protocol is supported so far"#]]
         .assert_eq(&told.join("\n"));
     }
 

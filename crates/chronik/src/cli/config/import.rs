@@ -320,11 +320,11 @@ mod tests {
         "#]]
         .assert_eq(&toml);
         expect![[r#"
-            listeners: SASL_SSL://:9093 skipped, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
-            listeners: office://:9094 skipped, clients reach it by SASL_PLAINTEXT, and without TLS and SASL it would be open to everybody
+            listeners: SASL_SSL://:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected
+            listeners: office://:9094 skipped, it uses SASL_PLAINTEXT; TLS and SASL are not supported, so it would be unprotected
             listeners: HALL://:9096 skipped, listener.security.protocol.map has no known security protocol for it
-            advertised.listeners: SASL_SSL://k:9093 skipped, clients reach it by SASL_SSL, and without TLS and SASL it would be open to everybody
-            listener.security.protocol.map: skipped, there is no TLS yet"#]].assert_eq(&remarks);
+            advertised.listeners: SASL_SSL://k:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected
+            listener.security.protocol.map: skipped, TLS is not supported yet"#]].assert_eq(&remarks);
         // The name alone says little: this one is secured.
         let (toml, remarks) =
             imported("listeners=PLAINTEXT://:9092\nlistener.security.protocol.map=PLAINTEXT:SSL\n");
@@ -355,11 +355,11 @@ mod tests {
         );
         assert_eq!(toml, "");
         expect![[r#"
-            allow.everyone.if.no.acl.found: skipped, there is no authorization yet, and whoever reaches the node may read and change everything
-            listener.name.office.plain.sasl.jaas.config: skipped, there is no SASL yet
-            metrics.jmx.exclude: skipped, metrics are offered at /metrics
-            rsm.config.dir: skipped, there is no tiered storage
-            super.users: skipped, there is no authorization yet, and whoever reaches the node may read and change everything
+            allow.everyone.if.no.acl.found: skipped, authorization is not supported yet, so any client that can connect has full access
+            listener.name.office.plain.sasl.jaas.config: skipped, SASL is not supported yet
+            metrics.jmx.exclude: skipped, metrics are served in Prometheus format at /metrics
+            rsm.config.dir: skipped, tiered storage is not supported
+            super.users: skipped, authorization is not supported yet, so any client that can connect has full access
             zookeeper.connect: skipped, not a broker setting of Kafka 4.3"#]]
         .assert_eq(&remarks);
     }
@@ -399,15 +399,15 @@ mod tests {
             log.retention.hours: converted to log.retention.ms
             listeners: CONTROLLER://:9093 skipped, it is a controller listener
             com.example.reporter.host: skipped, not a broker setting of Kafka 4.3
-            controller.listener.names: skipped, every node has both roles: `chronik start --voters` forms a cluster
-            controller.quorum.bootstrap.servers: skipped, every node has both roles: `chronik start --voters` forms a cluster
-            listener.security.protocol.map: skipped, there is no TLS yet
+            controller.listener.names: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`
+            controller.quorum.bootstrap.servers: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`
+            listener.security.protocol.map: skipped, TLS is not supported yet
             log.dirs: multiple log directories (JBOD) are not supported; using the first
-            message.max.bytes: skipped, must be a whole number from 0 to 2147483647
-            metric.reporters: skipped, metrics are offered at /metrics
-            num.io.threads: skipped, one runtime serves everything, with a thread for each core
-            num.network.threads: skipped, one runtime serves everything, with a thread for each core
-            process.roles: skipped, every node has both roles: `chronik start --voters` forms a cluster"#]].assert_eq(&remarks.join("\n"));
+            message.max.bytes: skipped, must be an integer from 0 to 2147483647
+            metric.reporters: skipped, metrics are served in Prometheus format at /metrics
+            num.io.threads: skipped, all work shares one thread pool with a thread per CPU core
+            num.network.threads: skipped, all work shares one thread pool with a thread per CPU core
+            process.roles: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`"#]].assert_eq(&remarks.join("\n"));
         let read: toml::Table = toml.parse().unwrap();
         assert_eq!(read["num.partitions"].as_integer(), Some(3));
     }

@@ -95,10 +95,10 @@ mod tests {
         check(
             &[],
             &expect![[r#"
-            Node 1 stores its data in ./chronik-data.
-            Clients are served on 127.0.0.1:9092.
-            It runs as a single-node cluster: chronik.voters lists no other node.
-        "#]],
+                Node 1 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                It runs as a single-node cluster: chronik.voters lists no other node.
+            "#]],
         );
         let three = [
             ("node.id", "2"),
@@ -109,14 +109,14 @@ mod tests {
         check(
             &three,
             &expect![[r#"
-            Node 2 stores its data in ./chronik-data.
-            Clients are served on 0.0.0.0:9092, and told to connect to b:9092.
-            With an empty directory it forms a cluster of 3 nodes, which goes on while 2 of them run:
-              1@a:9192
-              2@b:9192  this node, listening on [::]:9192
-              3@c:9192
-            Nodes know each other by a secret of 20 bytes.
-        "#]],
+                Node 2 stores its data in ./chronik-data.
+                Client listener: 0.0.0.0:9092, advertised as b:9092.
+                With an empty data directory it forms a cluster of 3 voters; the metadata quorum needs 2 of them:
+                  1@a:9192
+                  2@b:9192  this node, listening on [::]:9192
+                  3@c:9192
+                Nodes authenticate each other with a cluster secret of 20 bytes.
+            "#]],
         );
         let joins = [
             ("node.id", "4"),
@@ -126,11 +126,11 @@ mod tests {
         check(
             &joins,
             &expect![[r#"
-            Node 4 stores its data in ./chronik-data.
-            Clients are served on 127.0.0.1:9092.
-            With an empty directory it joins the cluster of 127.0.0.1:9192, listening on 127.0.0.1:9195.
-            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
-        "#]],
+                Node 4 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                With an empty data directory it joins the cluster at 127.0.0.1:9192, listening on 127.0.0.1:9195.
+                Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
+            "#]],
         );
         let shared = [
             ("node.id", "4"),
@@ -140,23 +140,23 @@ mod tests {
         check(
             &shared,
             &expect![[r#"
-            Node 4 stores its data in ./chronik-data.
-            Clients are served on 127.0.0.1:9092.
-            It goes on as a node of a cluster, listening on 127.0.0.1:9195. With an empty directory it needs --join, as node 4 is not among the voters.
-            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
-        "#]],
+                Node 4 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                It restarts as a member of an existing cluster, listening on 127.0.0.1:9195. With an empty data directory it needs --join, because node 4 is not a voter.
+                Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
+            "#]],
         );
         let two = [("chronik.voters", "1@127.0.0.1:9192,2@127.0.0.1:9193")];
         check(
             &two,
             &expect![[r#"
-            Node 1 stores its data in ./chronik-data.
-            Clients are served on 127.0.0.1:9092.
-            With an empty directory it forms a cluster of 2 nodes, which needs all of them:
-              1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
-              2@127.0.0.1:9193
-            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
-        "#]],
+                Node 1 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                With an empty data directory it forms a cluster of 2 voters; the metadata quorum needs all of them:
+                  1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
+                  2@127.0.0.1:9193
+                Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
+            "#]],
         );
         let majority = [
             (
@@ -168,15 +168,15 @@ mod tests {
         check(
             &majority,
             &expect![[r#"
-            Node 1 stores its data in ./chronik-data.
-            Clients are served on 127.0.0.1:9092.
-            With an empty directory it forms a cluster of 3 nodes, which goes on while 2 of them run:
-              1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
-              2@127.0.0.1:9193
-              3@127.0.0.1:9194
-            It begins once 2 of them are there, and the others come later (--form-with-majority, for the first start only).
-            Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
-        "#]],
+                Node 1 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                With an empty data directory it forms a cluster of 3 voters; the metadata quorum needs 2 of them:
+                  1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
+                  2@127.0.0.1:9193
+                  3@127.0.0.1:9194
+                The cluster forms once 2 voters are up; the others can join later (--form-with-majority, first start only).
+                Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
+            "#]],
         );
     }
 }

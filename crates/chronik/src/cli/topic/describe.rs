@@ -341,9 +341,9 @@ mod tests {
         expect![[r#"
             topic orders
               chronik.durability=quorum-fsync (default)
-            PARTITION  LEADER  REPLICAS  IN SYNC  START   END       SIZE
-                    0       1  1,2       1            5  1205  120.5 KiB
-                    1       -  1,2       1            -     -          -"#]]
+            PARTITION  LEADER  REPLICAS  ISR  START OFFSET  END OFFSET       SIZE
+                    0       1  1,2       1               5        1205  120.5 KiB
+                    1       -  1,2       1               -           -          -"#]]
         .assert_eq(&described().text());
     }
 
@@ -368,9 +368,9 @@ mod tests {
         expect![[r#"
             topic orders
               chronik.durability=quorum-fsync (default)
-            PARTITION  LEADER  REPLICAS  IN SYNC  START   END       SIZE  DIRTY            COMPACTED                 DELETED NEXT
-                    0       1  1,2       1            5  1205  120.5 KiB  25% of 97.6 KiB  2026-01-01T00:00:00.000Z  48.8 KiB up to 600, at 2026-01-02T00:00:00.000Z or after 2.0 KiB more
-                    1       -  1,2       1            -     -          -  -                -                         -"#]].assert_eq(&topic.text());
+            PARTITION  LEADER  REPLICAS  ISR  START OFFSET  END OFFSET       SIZE  DIRTY            LAST COMPACTION           NEXT DELETION
+                    0       1  1,2       1               5        1205  120.5 KiB  25% of 97.6 KiB  2026-01-01T00:00:00.000Z  48.8 KiB up to offset 600, at 2026-01-02T00:00:00.000Z or after 2.0 KiB more
+                    1       -  1,2       1               -           -          -  -                -                         -"#]].assert_eq(&topic.text());
     }
 
     #[test]
@@ -405,10 +405,10 @@ mod tests {
         expect![[r#"
             topic orders
               chronik.durability=quorum-fsync (default)
-            PARTITION  LEADER  REPLICAS  IN SYNC  START   END       SIZE  DIRTY            COMPACTED
-                    0       1  1,2       1            5  1205  120.5 KiB  100% of 2.0 KiB  now: 1.0 KiB of 4.0 KiB read
-                    1       -  1,2       1            -     -        0 B  100% of 2.0 KiB  stopped: corrupt log
-            partition 1 is not compacted any more: /data/orders-1/0.log: byte 7: no batch begins here"#]].assert_eq(&topic.text());
+            PARTITION  LEADER  REPLICAS  ISR  START OFFSET  END OFFSET       SIZE  DIRTY            LAST COMPACTION
+                    0       1  1,2       1               5        1205  120.5 KiB  100% of 2.0 KiB  running: 1.0 KiB of 4.0 KiB read
+                    1       -  1,2       1               -           -        0 B  100% of 2.0 KiB  stopped: corrupt log
+            partition 1 is uncleanable, compaction has stopped: /data/orders-1/0.log: byte 7: no batch begins here"#]].assert_eq(&topic.text());
         let running = &topic.json()["partitions"][0]["compaction"]["running"];
         assert_eq!(running["read_bytes"], 1024);
     }

@@ -139,10 +139,10 @@ fn a_node_that_is_gone_is_named_at_each_partition_that_misses_it() {
             );
         },
         expect![[r#"
-            problem: node 3 is fenced and has not answered node 1 for 2 min
+            problem: node 3 is fenced and has not responded to the controller (node 1) for 2 min
             problem: 1 partition is offline
             problem: 1 partition is under-replicated
-            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
+            note: topics with replication factor 1, unavailable if that broker is down: orders; add replicas with kafka-reassign-partitions
             orders-1: offline: node 3 is fenced
             orders-0: under-replicated: node 3 is fenced
         "#]],
@@ -201,8 +201,8 @@ fn where_nobody_leads_by_itself_the_command_that_helps_is_told() {
         expect![[r#"
             problem: node 3 is fenced
             problem: 2 partitions are offline
-            orders-0: offline: node 1 may lack records, node 2 may lack records, node 3 is fenced; only this helps: `chronik cluster elect-leaders --unclean --topic orders --partition 0 --bootstrap h1:9092`
-            orders-1: offline: node 2 may lack records, node 3 is fenced, node 1 may lack records; unless node 3 comes back: `chronik cluster elect-leaders --unclean --topic orders --partition 1 --bootstrap h2:9092`
+            orders-0: offline: node 1 may lack records, node 2 may lack records, node 3 is fenced; needs an unclean election, which may lose records: `chronik cluster elect-leaders --unclean --topic orders --partition 0 --bootstrap h1:9092`
+            orders-1: offline: node 2 may lack records, node 3 is fenced, node 1 may lack records; restart node 3, or run an unclean election, which may lose records: `chronik cluster elect-leaders --unclean --topic orders --partition 1 --bootstrap h2:9092`
         "#]],
     );
 }
@@ -217,7 +217,7 @@ fn who_led_last_leads_again_without_a_command() {
         },
         expect![[r#"
             problem: 1 partition is offline
-            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
+            note: topics with replication factor 1, unavailable if that broker is down: orders; add replicas with kafka-reassign-partitions
             orders-0: offline: node 1 may lack records, node 2 is about to lead, node 3 may lack records
         "#]],
     );
@@ -257,7 +257,7 @@ fn a_leader_without_room_or_without_its_log_is_as_bad_as_it_is_for_clients() {
         damaged,
         expect![[r#"
             problem: 1 partition is offline
-            note: topics with a single replica, gone while its node is: orders; kafka-reassign-partitions adds replicas
+            note: topics with replication factor 1, unavailable if that broker is down: orders; add replicas with kafka-reassign-partitions
             orders-0: offline: node 1 cannot use its log
         "#]],
     );
@@ -277,8 +277,8 @@ fn a_member_without_all_metadata_is_a_problem_only_after_a_while() {
             three.image.as_mut().unwrap().as_mut().unwrap().contact_ago = None;
         },
         expect![[r#"
-            problem: node 2 lacks metadata for 30 s
-            problem: node 3 has not answered node 1 since that leads
+            problem: node 2 has been lagging behind the metadata log for 30 s
+            problem: node 3 has not responded since node 1 became the controller
         "#]],
     );
 }
@@ -307,7 +307,7 @@ fn a_node_that_was_removed_or_is_joining_is_a_remark() {
             overview.nodes.insert(id(4), four);
         },
         expect![[r#"
-            note: node 4 is not registered: it is joining, or was removed and will be forgotten
+            note: node 4 is not registered: it is joining, or was removed and will disappear from this list
         "#]],
     );
 }
@@ -354,11 +354,11 @@ fn without_a_majority_partitions_of_nodes_that_do_nothing_are_offline() {
             set(overview, [led_by(2), led_by(3)]);
         },
         expect![[r#"
-            problem: the metadata log has no leader that answers (no leader)
-            problem: node 3 came with an empty directory: start the others, which take it in
+            problem: no active controller: the metadata quorum has no reachable leader (no leader)
+            problem: node 3 started with an empty data directory: start the other voters to restore the quorum
             problem: 2 partitions are offline
-            note: nodes and partitions are shown as of the last contact with a leader, 40 ms ago
-            note: node 2 does not answer this command: cannot reach h2:9092
+            note: nodes and partitions are shown as of the last contact with a controller, 40 ms ago
+            note: node 2 did not respond to this command: cannot reach h2:9092
             orders-0: offline: node 2 does not answer, node 3 has an empty directory
             orders-1: offline: node 2 does not answer, node 3 has an empty directory
         "#]],
@@ -370,8 +370,8 @@ fn without_a_leader_of_the_metadata_log_nothing_else_is_claimed() {
     check(
         |overview| overview.quorum = Err("no leader".to_owned()),
         expect![[r#"
-            problem: the metadata log has no leader that answers (no leader)
-            note: nodes and partitions are shown as of the last contact with a leader, 40 ms ago
+            problem: no active controller: the metadata quorum has no reachable leader (no leader)
+            note: nodes and partitions are shown as of the last contact with a controller, 40 ms ago
         "#]],
     );
 }
@@ -387,7 +387,7 @@ fn clocks_apart_and_nodes_out_of_reach_are_remarks() {
         },
         expect![[r#"
             note: the clock of node 2 is 3 s behind that of node 1
-            note: node 3 does not answer this command: cannot reach h3:9092
+            note: node 3 did not respond to this command: cannot reach h3:9092
         "#]],
     );
 }
