@@ -68,8 +68,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-protocol",
             "chronik-client",
             "chronik-verify",
+            "chronik-testkit",
         ],
     ),
+    // xtask depends on it, and nothing starts before xtask is compiled.
+    ("chronik-testkit", &[]),
     // The simulator looks inside: its invariants read the state of every layer.
     (
         "chronik-sim",

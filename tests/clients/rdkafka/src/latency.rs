@@ -8,6 +8,7 @@
 use crate::args::Args;
 use crate::client::{Deliveries, Fetches, Topic, assign_all, config, consumer_config, text};
 use crate::load::{filler, send};
+use chronik_testkit::stats::percentile;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{Message, Offset};
@@ -87,14 +88,14 @@ fn with_consumer(plan: &Plan) -> Result<(), String> {
     latencies.sort_unstable();
     let mean = consumer.context().mean_bytes();
     let mean = mean.map_or("null".to_owned(), |bytes| format!("{bytes:.0}"));
-    let at = |share| percentile(&latencies, share);
+    let at = |percent| millis_at(&latencies, percent);
     let more = format!(
         r#","samples":{},"p50_ms":{:.4},"p99_ms":{:.4},"p999_ms":{:.4},"max_ms":{:.4},"fetch_bytes_mean":{mean}"#,
         latencies.len(),
-        at(0.5),
-        at(0.99),
-        at(0.999),
-        at(1.0),
+        at(50.0),
+        at(99.0),
+        at(99.9),
+        at(100.0),
     );
     print_load(plan, began, &more);
     Ok(())
@@ -167,11 +168,9 @@ fn consume(
     Ok(latencies)
 }
 
-/// Milliseconds: the smallest value that at least this share of the sorted nanoseconds reaches.
-fn percentile(sorted: &[u64], share: f64) -> f64 {
-    let rank = (sorted.len() as f64 * share).ceil() as usize;
-    let at = rank.clamp(1, sorted.len().max(1)) - 1;
-    sorted.get(at).map_or(f64::NAN, |nanos| *nanos as f64 / 1e6)
+/// A percentile of sorted nanoseconds, in milliseconds.
+fn millis_at(sorted: &[u64], percent: f64) -> f64 {
+    percentile(sorted, percent).map_or(f64::NAN, |nanos| nanos as f64 / 1e6)
 }
 
 #[cfg(test)]
@@ -181,10 +180,10 @@ mod tests {
     #[test]
     fn percentiles_are_ranks_counted_from_one() {
         let sorted: Vec<u64> = (1..=1000).map(|ms| ms * 1_000_000).collect();
-        assert_eq!(percentile(&sorted, 0.5), 500.0);
-        assert_eq!(percentile(&sorted, 0.99), 990.0);
-        assert_eq!(percentile(&sorted, 0.999), 999.0);
-        assert_eq!(percentile(&sorted, 1.0), 1000.0);
-        assert_eq!(percentile(&sorted[..1], 0.999), 1.0);
+        assert_eq!(millis_at(&sorted, 50.0), 500.0);
+        assert_eq!(millis_at(&sorted, 99.0), 990.0);
+        assert_eq!(millis_at(&sorted, 99.9), 999.0);
+        assert_eq!(millis_at(&sorted, 100.0), 1000.0);
+        assert_eq!(millis_at(&sorted[..1], 99.9), 1.0);
     }
 }

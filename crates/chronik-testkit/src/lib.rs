@@ -1,0 +1,36 @@
+//! The test kit: what end-to-end tests, acceptance runs and `xtask` need to drive real nodes.
+//!
+//! A [`Launcher`] starts one [`Node`] as a child process, a [`Cluster`] starts three. [`Metrics`]
+//! parses `/metrics`, and [`stats`] has percentiles. Every call blocks.
+//!
+//! Absent: the Kafka protocol and an async runtime. Workloads and their history are in
+//! `chronik-verify`.
+
+#[cfg(feature = "launcher")]
+mod cluster;
+mod error;
+pub mod http;
+#[cfg(feature = "launcher")]
+mod launcher;
+mod metrics;
+#[cfg(feature = "launcher")]
+mod network;
+#[cfg(feature = "launcher")]
+mod node;
+#[cfg(feature = "launcher")]
+mod ports;
+#[cfg(feature = "launcher")]
+pub mod process;
+pub mod stats;
+
+pub use error::Error;
+pub use metrics::{Metrics, Sample};
+#[cfg(feature = "launcher")]
+pub use {
+    cluster::{Addresses, Cluster},
+    launcher::Launcher,
+    network::Network,
+    node::{Log, Node, field},
+    ports::Reserved,
+    rustix::process::Signal,
+};

@@ -1,0 +1,177 @@
+//! A network namespace for each of three nodes, joined by a bridge. A cut link drops packets
+//! silently; it does not refuse connections.
+//!
+//! ```text
+//! the caller: 10.77.N.254 ── bridge ──┬── node 1: 10.77.N.1
+//!                                     ├── node 2: 10.77.N.2
+//!                                     └── node 3: 10.77.N.3
+//! ```
+//! Networks that exist at the same time differ in N. Needs `ip`, `unshare` and root, which may be
+//! the root of a user namespace.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
+use crate::Error;
+
+/// A MAC address that no interface has.
+const BLACK_HOLE: &str = "02:00:00:00:00:00";
+
+/// The namespaces of the nodes 1 to 3.
+#[derive(Debug)]
+pub struct Network {
+    subnet: u8,
+    nodes: Vec<File>,
+}
+
+impl Network {
+    /// Moves the calling thread, and no other, into a new and empty network namespace.
+    pub fn isolate_thread() -> Result<(), Error> {
+        enter(&new_namespace(|_| Ok(()))?)
+    }
+
+    /// Creates the bridge in the calling thread's namespace. That must be a private one, from
+    /// [`Self::isolate_thread`] or `unshare --net`, and the network must be used and dropped there.
+    pub fn new(subnet: u8) -> Result<Self, Error> {
+        let bridge = bridge(subnet);
+        ip(&format!("link add {bridge} type bridge"))?;
+        let mut network = Self {
+            subnet,
+            nodes: Vec::new(),
+        };
+        ip(&format!(
+            "address add {}/24 dev {bridge}",
+            network.host(254)
+        ))?;
+        ip(&format!("link set {bridge} up"))?;
+        for id in 1..=3 {
+            let (link, host) = (network.link(id), network.host(id));
+            network.nodes.push(new_namespace(|pid| {
+                let peer = format!("peer name eth0 netns {pid}");
+                ip(&format!("link add {link} type veth {peer}"))?;
+                ip(&format!("link set {link} master {bridge} up"))
+            })?);
+            network.within(id, || {
+                ip("link set lo up")?;
+                ip(&format!("address add {host}/24 dev eth0"))?;
+                ip("link set eth0 up")
+            })?;
+        }
+        Ok(network)
+    }
+
+    /// A node's IP address.
+    pub fn host(&self, id: usize) -> String {
+        format!("10.77.{}.{id}", self.subnet)
+    }
+
+    /// Runs `action` in a node's namespace. Processes that it starts stay there.
+    pub fn within<T>(
+        &self,
+        id: usize,
+        action: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let own = open("/proc/thread-self/ns/net")?;
+        enter(&self.nodes[id - 1])?;
+        let result = action();
+        enter(&own)?;
+        result
+    }
+
+    /// Drops the packets from one node to another. The opposite direction still works.
+    pub fn cut(&self, from: usize, to: usize) -> Result<(), Error> {
+        let to = self.host(to);
+        let entry = format!("neighbour replace {to} lladdr {BLACK_HOLE} nud permanent dev eth0");
+        self.within(from, || ip(&entry))
+    }
+
+    /// Undoes [`Self::cut`].
+    pub fn restore(&self, from: usize, to: usize) -> Result<(), Error> {
+        let entry = format!("neighbour del {} dev eth0", self.host(to));
+        self.within(from, || ip(&entry))
+    }
+
+    /// Drops all packets to and from a node.
+    pub fn disconnect(&self, id: usize) -> Result<(), Error> {
+        ip(&format!("link set {} down", self.link(id)))
+    }
+
+    /// Undoes [`Self::disconnect`].
+    pub fn reconnect(&self, id: usize) -> Result<(), Error> {
+        ip(&format!("link set {} up", self.link(id)))
+    }
+
+    /// The bridge's end of a node's link.
+    fn link(&self, id: usize) -> String {
+        format!("{}-{id}", bridge(self.subnet))
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        // Leftover links have only IPv6 addresses, which makes resolvers reject 127.0.0.1.
+        for id in 1..=3 {
+            let _ = ip(&format!("link delete {}", self.link(id)));
+        }
+        let _ = ip(&format!("link delete {}", bridge(self.subnet)));
+    }
+}
+
+fn bridge(subnet: u8) -> String {
+    format!("chronik{subnet}")
+}
+
+/// Creates a namespace, which exists while the file is open or a process is in it. `connect` gets
+/// the id of a process in the namespace.
+fn new_namespace(connect: impl FnOnce(u32) -> Result<(), Error>) -> Result<File, Error> {
+    let mut process = Command::new("unshare")
+        .args(["--net", "cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .map_err(Error::context("cannot start unshare"))?;
+    let mut stdin = process.stdin.take().expect("it is piped");
+    let mut stdout = BufReader::new(process.stdout.take().expect("it is piped"));
+    // Once `cat` echoes a line, it runs in the new namespace.
+    let echoed = writeln!(stdin).and_then(|()| stdout.read_line(&mut String::new()));
+    let namespace = match echoed {
+        Ok(1..) => {
+            connect(process.id()).and_then(|()| open(&format!("/proc/{}/ns/net", process.id())))
+        }
+        _ => Err(Error::new("`unshare --net` failed")),
+    };
+    drop(stdin);
+    let _ = process.wait();
+    namespace
+}
+
+fn open(path: &str) -> Result<File, Error> {
+    File::open(path).map_err(Error::context(path))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter(_: &File) -> Result<(), Error> {
+    Err(Error::new("network namespaces need Linux"))
+}
+
+#[cfg(target_os = "linux")]
+fn enter(namespace: &File) -> Result<(), Error> {
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+    use std::os::fd::AsFd;
+
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+        .map_err(Error::context("setns"))
+}
+
+fn ip(words: &str) -> Result<(), Error> {
+    let output = Command::new("ip").args(words.split(' ')).output();
+    let output = output.map_err(Error::context("cannot start ip"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(Error::new(format!(
+            "ip {words}: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ))),
+    }
+}
