@@ -1,20 +1,26 @@
 //! `cargo xtask accept`: builds the binary and the acceptance runs, and runs them on it.
 //!
-//! The long form takes the release binary and writes a page below `docs/results`; what a part found
-//! out is kept beside it, in `parts`, and not measured again for the same commit. The short form is a
+//! The long form measures the release binary and writes a page to `target/accept`. Each part's result
+//! is kept in `target/accept/parts`, and not measured again for the same commit. The short form is a
 //! stage of `verify`: the same code with small counts, on the binary that the other tests use.
+
+mod compare;
+
+pub(crate) use compare::{Compare, run_compare};
 
 use crate::process::{
     build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end, succeeds,
     target,
 };
 use crate::{kafka, rdkafka};
+use clap::builder::PossibleValuesParser;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The runs there are. Each has a page of its name.
+/// The runs that have a long and a short form.
 const NAMES: &[&str] = &["node", "storage", CLUSTER];
+const COMPARE: &str = "compare";
 
 /// The run that starts other clients and another system, and cuts links.
 const CLUSTER: &str = "cluster";
@@ -22,7 +28,7 @@ const CLUSTER: &str = "cluster";
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Which run
-    #[arg(default_value = "node", value_parser = clap::builder::PossibleValuesParser::new(NAMES))]
+    #[arg(default_value = "node", value_parser = PossibleValuesParser::new([NAMES, &[COMPARE]].concat()))]
     name: String,
     /// Run this part alone; may be given several times
     #[arg(long, value_name = "PART")]
@@ -37,6 +43,9 @@ pub(crate) struct Args {
 
 /// For a person: progress goes to standard error. An error when a target is missed.
 pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
+    if args.name == COMPARE && !args.against_kafka {
+        return run_compare(&Compare::of(&args.only));
+    }
     let mut runs = match args.against_kafka {
         true => on_kafka(args)?,
         false => long(args)?,
@@ -52,18 +61,24 @@ fn long(args: &Args) -> Result<Command, String> {
         let mut build = cargo(["build", "--release", "--locked", "-p", package]);
         run_shown_to_end(&mut build)?;
     }
-    let mut runs = runs(&args.name, "release", "work", librdkafka(&args.name))?;
-    let page = format!("docs/results/{}.md", args.name);
-    runs.arg("--commit")
-        .arg(commit()?)
-        .arg("--results")
-        .arg(root().join("docs/results/parts").join(&args.name))
-        .arg("--page")
-        .arg(root().join(page));
+    let mut runs = runs(&args.name, "release", None, "work", librdkafka(&args.name))?;
+    runs.arg("--commit").arg(commit()?);
+    write_results(&mut runs, &args.name, None);
     if args.again {
         runs.arg("--again");
     }
     Ok(runs)
+}
+
+/// Says where a run keeps its results and, unless another path is given, writes its page.
+fn write_results(runs: &mut Command, name: &str, page: Option<&Path>) {
+    let folder = target().join("accept");
+    let page = page.map_or_else(
+        || folder.join(format!("{name}.md")),
+        |page| root().join(page),
+    );
+    runs.arg("--results").arg(folder.join("parts").join(name));
+    runs.arg("--page").arg(page);
 }
 
 fn on_kafka(args: &Args) -> Result<Command, String> {
@@ -71,7 +86,7 @@ fn on_kafka(args: &Args) -> Result<Command, String> {
         return Err(format!("only `{CLUSTER}` runs on Kafka"));
     }
     run_shown_to_end(&mut cargo(["build", "--locked", "-p", "chronik-accept"]))?;
-    let mut runs = runs(CLUSTER, "debug", "work", librdkafka(CLUSTER))?;
+    let mut runs = runs(CLUSTER, "debug", None, "work", librdkafka(CLUSTER))?;
     runs.args(["--short", "--against-kafka"]);
     Ok(runs)
 }
@@ -92,7 +107,7 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     }
     let mut results = Vec::new();
     for name in NAMES {
-        let mut runs = runs(name, "debug", "work-short", librdkafka(name))?;
+        let mut runs = runs(name, "debug", None, "work-short", librdkafka(name))?;
         runs.arg("--short");
         results.push(run_logged(&mut runs, log, deadline));
     }
@@ -100,10 +115,12 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     results.into_iter().collect()
 }
 
-/// The program with what both forms tell it. It empties its folder for data, so each has its own.
+/// The `accept` program of a profile, on that profile's node unless `binary` is given. It empties its
+/// work folder, so each form has its own.
 fn runs(
     name: &str,
     profile: &str,
+    binary: Option<PathBuf>,
     work: &str,
     librdkafka: Option<PathBuf>,
 ) -> Result<Command, String> {
@@ -119,7 +136,7 @@ fn runs(
     };
     runs.args(["--run", name])
         .arg("--chronik")
-        .arg(built(profile, "chronik"))
+        .arg(binary.unwrap_or_else(|| built(profile, "chronik")))
         .arg("--repository")
         .arg(root())
         .arg("--work")
@@ -167,8 +184,7 @@ fn commit() -> Result<String, String> {
         }
     };
     let head = git(&["rev-parse", "--short=12", "HEAD"])?;
-    // The page itself does not change what is measured.
-    let changed = git(&["status", "--porcelain", "--", ".", ":!docs/results"])?;
+    let changed = git(&["status", "--porcelain"])?;
     if changed.is_empty() {
         return Ok(head);
     }

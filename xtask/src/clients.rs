@@ -5,15 +5,15 @@
 
 use crate::foreign;
 use crate::kafka;
-use crate::node::{Node, Starting};
 use crate::process::{
     build_tested, built, command, create_dir, in_ci, installed, open_log, root, run_logged, target,
 };
 use crate::rdkafka;
 use crate::setup;
+use chronik_testkit::{Addresses, Cluster, Launcher, Node};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 const DRIVERS_MAX: Duration = Duration::from_secs(540);
@@ -28,7 +28,9 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 
 const NODES: u16 = 3;
-const HEALTHY_MAX: &str = "30s";
+const READY_MAX: Duration = Duration::from_secs(30);
+const HEALTHY_MAX: Duration = Duration::from_secs(30);
+const STOP_MAX: Duration = Duration::from_secs(20);
 
 /// Which broker the drivers speak to.
 pub(crate) enum Broker {
@@ -117,82 +119,63 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
 }
 
 fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
-    let (binary, node_log) = node(log, "node", 0)?;
-    let node = Node::start_by(binary, data, &node_log).map_err(|e| told_in(&e, &node_log))?;
-    let driven = drive(&node.kafka.clone(), Some(data), options, log);
-    let stopped = node.stop();
+    let mut launcher = Launcher::new(binary(), data);
+    configure(&mut launcher, log, "node");
+    let node = launcher.setting("node.id", "0").start()?;
+    node.check_ready()?;
+    let driven = drive(&node.kafka, Some(data), options, log);
+    let stopped = stop(node);
     driven.and(stopped)
 }
 
 fn on_cluster(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
-    let ports = kafka::free_ports(NODES).ok_or("no free ports for the nodes")?;
-    let voters = (0..NODES).map(|id| format!("{id}@127.0.0.1:{}", ports + id));
-    let voters: Vec<String> = voters.collect();
-    let mut starting = Vec::new();
-    for id in 0..NODES {
-        let (mut binary, node_log) = node(log, &format!("node{id}"), id)?;
-        binary.env("CHRONIK_VOTERS", voters.join(","));
-        let data = data.join(id.to_string());
-        let node = Starting::begin(binary, &data, &node_log)?;
-        starting.push((node, node_log));
+    // Ids begin at 0, as those of a real Kafka's nodes in a run.
+    let mut cluster = Cluster::of_voters(Addresses::loopback(0)?, &binary(), data);
+    for id in cluster.addresses.ids() {
+        configure(cluster.launcher_mut(id), log, &format!("node{id}"));
     }
-    let mut nodes = Vec::new();
-    for (node, node_log) in starting {
-        nodes.push(node.until_ready().map_err(|e| told_in(&e, &node_log))?);
-    }
-    let controller = healthy(&nodes[0])?;
-    let through = usize::from(controller == 0);
-    let driven = drive(&nodes[through].kafka, None, options, log);
-    let left = healthy(&nodes[through]).map(drop);
-    let stopped = nodes.into_iter().map(Node::stop);
+    cluster.start_all()?;
+    cluster
+        .running()
+        .try_for_each(|(_, node)| node.check_ready())?;
+    let through = usize::from(healthy(&cluster)? == 0);
+    let driven = drive(cluster.addresses.kafka_of(through), None, options, log);
+    let left = healthy(&cluster).map(drop);
+    let stopped = cluster.addresses.ids().map(|id| stop(cluster.take(id)?));
     let stopped = stopped.fold(Ok(()), Result::and);
     driven.and(left).and(stopped)
 }
 
-/// The id of the controller, once the cluster is well.
-fn healthy(node: &Node) -> Result<u64, String> {
-    let mut status = command(built("debug", "chronik"));
-    status
-        .args(["cluster", "status", "--json", "--wait-healthy", HEALTHY_MAX])
-        .args(["--bootstrap", &node.kafka]);
-    let said = status
-        .output()
-        .map_err(|e| format!("cannot ask for the cluster's status: {e}"))?;
-    let overview: serde_json::Value = serde_json::from_slice(&said.stdout).unwrap_or_default();
-    match overview["metadata"]["controller"].as_u64() {
-        Some(controller) if said.status.success() => Ok(controller),
-        _ => Err(format!(
-            "the cluster is not healthy: {}",
-            String::from_utf8_lossy(&said.stderr)
-        )),
-    }
+/// Waits until the cluster is healthy; returns the id of the controller.
+fn healthy(cluster: &Cluster) -> Result<u64, String> {
+    let status = cluster.wait_healthy(&binary(), HEALTHY_MAX)?;
+    let overview: serde_json::Value = serde_json::from_str(&status).unwrap_or_default();
+    let controller = overview["metadata"]["controller"].as_u64();
+    controller.ok_or_else(|| format!("the cluster status names no controller: {status}"))
 }
 
-/// The binary with the settings of a run, and where its log goes, which is new.
-///
-/// Ids begin at 0, as those of a real Kafka's nodes in a run.
-fn node(log: &Path, name: &str, id: u16) -> Result<(Command, PathBuf), String> {
-    let stage = log.file_stem().and_then(|stem| stem.to_str());
-    let stage = stage.ok_or("the log has no name")?;
+fn binary() -> PathBuf {
+    built("debug", "chronik")
+}
+
+/// Gives a node the settings of a run, and a new log file next to the stage's.
+fn configure(launcher: &mut Launcher, log: &Path, name: &str) {
+    let stage = log.file_stem().unwrap_or_default().to_string_lossy();
     let node_log = log.with_file_name(format!("{stage}-{name}.log"));
     let _ = std::fs::remove_file(&node_log);
-    let mut binary = command(built("debug", "chronik"));
-    binary
-        .envs(SETTINGS.map(|(name, value)| (variable(name), value)))
-        .env(variable("node.id"), id.to_string())
-        // kafka-python's own tests want it set, as a real Kafka has it; port 0 is told as the one
-        // that the system chose.
-        .env(variable("advertised.listeners"), "127.0.0.1:0");
-    Ok((binary, node_log))
+    launcher.supervised().timeout(READY_MAX).log_file(node_log);
+    for (name, value) in SETTINGS {
+        launcher.setting(name, value);
+    }
+    // kafka-python's own tests need it to be set, as it is in Kafka. The node replaces port 0 with
+    // the port that it listens on.
+    launcher.setting("advertised.listeners", "127.0.0.1:0");
 }
 
-fn told_in(reason: &str, node_log: &Path) -> String {
-    format!("{reason} (log in {})", node_log.display())
-}
-
-/// The environment variable of a setting.
-fn variable(name: &str) -> String {
-    format!("CHRONIK_{}", name.replace('.', "_").to_uppercase())
+/// Fails if the node has died during the run, or does not shut down cleanly.
+fn stop(mut node: Node) -> Result<(), String> {
+    node.timeout = STOP_MAX;
+    Ok(node.terminate()?)
 }
 
 /// Outside CI a missing toolchain skips its suite by name; in CI it is a failure.

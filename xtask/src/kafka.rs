@@ -7,8 +7,9 @@
 
 use crate::process::{self, command, create_dir, open_log, signal, target};
 use crate::setup;
+use chronik_testkit::Reserved;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -84,49 +85,28 @@ fn absolute(dir: &Path) -> Result<PathBuf, String> {
 pub(crate) struct Running {
     plan: Plan,
     children: Vec<(u16, Child)>,
+    _ports: Vec<Reserved>,
 }
 
 impl Running {
     /// For client suites: empty directories, small heaps, further server properties.
     pub(crate) fn start_for_clients(nodes: u16, set: Vec<String>) -> Result<Self, String> {
-        let dir = target().join(format!("clients/kafka-run-{}", std::process::id()));
-        Self::start(command, dir, nodes, set, "512m")
-    }
-
-    /// One node on an empty directory; `new` makes its command, `set` are further server
-    /// properties.
-    pub(crate) fn start_by(
-        new: fn(&'static str) -> Command,
-        dir: PathBuf,
-        set: Vec<String>,
-        heap: &str,
-    ) -> Result<Self, String> {
-        Self::start(new, dir, 1, set, heap)
-    }
-
-    fn start(
-        new: fn(&'static str) -> Command,
-        dir: PathBuf,
-        nodes: u16,
-        set: Vec<String>,
-        heap: &str,
-    ) -> Result<Self, String> {
+        let ports = Reserved::consecutive(2 * usize::from(nodes))?;
         let plan = Plan {
-            dir,
-            port: free_ports(2 * nodes).ok_or("no free ports side by side")?,
+            dir: target().join(format!("clients/kafka-run-{}", std::process::id())),
+            port: ports[0].address.port(),
             nodes,
             hosts: Vec::new(),
             set,
-            heap: heap.to_owned(),
+            heap: "512m".to_owned(),
             ids_from_zero: true,
         };
-        let children = plan.start(new)?;
-        Ok(Self { plan, children })
-    }
-
-    /// The node's process.
-    pub(crate) fn pid(&self) -> u32 {
-        self.children[0].1.id()
+        let children = plan.start(command)?;
+        Ok(Self {
+            plan,
+            children,
+            _ports: ports,
+        })
     }
 
     pub(crate) fn bootstrap(&self) -> String {
@@ -146,16 +126,6 @@ impl Drop for Running {
         }
         let _ = std::fs::remove_dir_all(&self.plan.dir);
     }
-}
-
-/// The first of so many ports side by side that nobody listens on, below those that systems give
-/// to connections by themselves.
-pub(crate) fn free_ports(count: u16) -> Option<u16> {
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    // Others may look at the same time.
-    let offset = u16::try_from(std::process::id() % 1000).unwrap_or(0);
-    let mut firsts = (10_000 + 10 * offset..30_000).step_by(usize::from(count));
-    firsts.find(|first| (*first..first + count).all(is_free))
 }
 
 /// Nodes in one folder.
@@ -328,7 +298,7 @@ impl Plan {
 }
 
 /// The flags of the virtual machine that Kafka's own start script gives, but for the heap.
-pub(crate) const JAVA_FLAGS: [&str; 3] = [
+const JAVA_FLAGS: [&str; 3] = [
     "-XX:+UseG1GC",
     "-XX:MaxGCPauseMillis=20",
     "-XX:+ExplicitGCInvokesConcurrent",

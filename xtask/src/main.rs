@@ -6,11 +6,9 @@
 mod accept;
 mod clients;
 mod codegen;
-mod compare;
 mod foreign;
 mod kafka;
 mod lint;
-mod node;
 mod process;
 mod rdkafka;
 mod setup;
@@ -72,10 +70,10 @@ enum Task {
         #[arg(long, requires = "only")]
         record: bool,
     },
-    /// Measure the release binary against what it must reach, and write docs/results/NAME.md
+    /// Measure the release binary against its targets, and write target/accept/NAME.md
     Accept(accept::Args),
     /// Compare with a real Kafka: CPU per GB and latency, in one interleaved run; writes a page
-    Compare(compare::Args),
+    Compare(accept::Compare),
     /// Run a real Kafka, the reference for what documents leave open
     Kafka {
         #[command(subcommand)]
@@ -103,7 +101,7 @@ fn main() -> ExitCode {
             record,
         } => clients::run_shown(against_kafka, bootstrap, cluster, only, record),
         Task::Accept(args) => accept::run_shown(&args),
-        Task::Compare(args) => compare::run(&args),
+        Task::Compare(args) => accept::run_compare(&args),
         Task::Kafka { what } => kafka::run(what),
     };
     match result {

@@ -7,9 +7,9 @@ use chronik_client::Connection;
 use chronik_protocol::generated as m;
 use chronik_protocol::{BatchBuilder, Codec};
 use chronik_types::ErrorCode;
+use chronik_verify::content::{content, now};
 
 use crate::Failure;
-use crate::content::{content, now};
 
 /// Versions that name topics by their names.
 const CREATE_TOPICS: i16 = 7;

@@ -34,6 +34,18 @@ impl From<ClientError> for Failure {
     }
 }
 
+impl From<chronik_testkit::Error> for Failure {
+    fn from(error: chronik_testkit::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> Self {
+        failure.0
+    }
+}
+
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
         Self(error.to_string())

@@ -12,10 +12,10 @@ use chronik_client::{
     ProducerRecord, Start, Stop,
 };
 use chronik_types::{Offset, PartitionId};
+use chronik_verify::content::{content, identify, now};
 use tokio::task::JoinSet;
 
 use crate::Failure;
-use crate::content::{content, identify, now};
 
 /// Bytes of every value.
 pub(crate) const VALUE_BYTES: usize = 1024;

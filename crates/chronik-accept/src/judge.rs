@@ -1,15 +1,15 @@
 //! After a load: everything is read, and the checker says what was broken.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_client::{OffsetSpec, Producer, ProducerOptions};
-use chronik_verify::check;
+use chronik_client::{OffsetSpec, Producer, ProducerOptions, Stop};
+use chronik_types::Offset;
 use chronik_verify::history::{History, Operation, Outcome};
+use chronik_verify::{Reader, Workload, Writer, check};
 
 use crate::Failure;
-use crate::load::{Reader, Writer, connect};
-use crate::recorder::Recorder;
+use crate::load::connect;
 
 /// The processes of the judge, beside those of the load.
 const LAST_WRITER: u32 = 31;
@@ -41,7 +41,7 @@ impl Judgement {
         let first = broken.first().filter(|first| !first.is_empty());
         let first = first.map(|b| format!(" ({b})")).unwrap_or_default();
         format!(
-            "{acknowledged} acknowledged, {unacknowledged} not, {stored} stored, {} broken promises{first}",
+            "{acknowledged} acknowledged, {unacknowledged} unacknowledged, {stored} stored, {} violations{first}",
             broken.len()
         )
     }
@@ -51,29 +51,34 @@ impl Judgement {
 /// The history of a broken run is kept in `keep`.
 pub(crate) async fn judge(
     kafka: &str,
-    recorder: &Arc<Recorder>,
+    workload: &Workload,
     keep: &Path,
 ) -> Result<Judgement, Failure> {
-    write_once(kafka, recorder).await?;
+    let recorder = &workload.recorder;
+    write_once(kafka, workload).await?;
     let client = connect(kafka).await?;
-    let partitions = recorder.partitions();
+    let partitions = workload.partitions();
     let asked: Vec<_> = partitions.map(|p| (p, OffsetSpec::Latest)).collect();
     let invoked = recorder.stamp();
-    let found = client.list_offsets(&recorder.topic, &asked).await?;
+    let found = client.list_offsets(&workload.topic, &asked).await?;
     let mut ends = Vec::new();
     for (partition, listed) in found {
         let offset = listed
             .ok_or_else(|| Failure::new(format!("partition {partition} has no end")))?
             .offset;
         let operation = Operation::LogEnd {
-            at: recorder.place(partition),
+            at: workload.at(partition),
             offset: Some(offset.get().unsigned_abs()),
         };
         recorder.ended(ASKER, invoked, Outcome::Ok, operation);
         ends.push((partition, offset));
     }
-    let reader = Reader::open(client, recorder, LAST_READER, Some(&ends)).await?;
+    let ranges = ends
+        .iter()
+        .map(|(id, end)| (*id, Offset::ZERO, Stop::Offset(*end)));
+    let reader = Reader::open(client, workload, LAST_READER, ranges.collect()).await?;
     reader.finish().await;
+    recorder.read_to_the_end();
     let (history, mut broken) = recorder.take();
     broken.extend(check(&history).iter().map(ToString::to_string));
     if !broken.is_empty() {
@@ -96,14 +101,17 @@ fn count_sends(history: &History, counts: impl Fn(Outcome) -> bool) -> usize {
     counted.count()
 }
 
-async fn write_once(kafka: &str, recorder: &Arc<Recorder>) -> Result<(), Failure> {
+async fn write_once(kafka: &str, workload: &Workload) -> Result<(), Failure> {
     let producer = Producer::new(connect(kafka).await?, ProducerOptions::default()).await?;
     let writer = Writer {
-        recorder: Arc::clone(recorder),
         process: LAST_WRITER,
+        interval: Duration::ZERO,
+        value_bytes_max: 1199,
     };
-    for (number, partition) in (0..).zip(recorder.partitions()) {
-        writer.send(&producer, partition, number).await.await;
+    for (number, partition) in (0..).zip(workload.partitions()) {
+        let result = workload.send(&producer, writer, partition, number).await;
+        // The history has the result.
+        let _ = result.await;
     }
     Ok(())
 }

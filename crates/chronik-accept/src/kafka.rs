@@ -1,28 +1,33 @@
-//! A real Kafka beside the node: the task runner knows its jars, and formats its directories.
+//! Command lines for Apache Kafka. `xtask` knows where its jars are, and formats its directories.
 
 use std::path::Path;
 use std::process::Command;
 
-use crate::cluster::Places;
 use crate::{Failure, Setup, tools};
 
-/// Formats three nodes in a folder; the words that start each of them.
+/// The heap of each node.
+const HEAP: &str = "1g";
+
+/// Formats one combined broker and controller per host in a folder, and returns their command
+/// lines. Each uses two ports, counting up from `first_port`; `properties` are `KEY=VALUE`.
 pub(crate) fn commands(
     setup: &Setup,
     folder: &Path,
-    places: &Places,
+    hosts: &[String],
+    first_port: u16,
+    properties: &[&str],
 ) -> Result<Vec<Vec<String>>, Failure> {
-    let runner = setup.kafka.as_ref();
-    let runner = runner.ok_or_else(|| Failure::new("there is no Kafka on this machine"))?;
-    let (hosts, port) = (places.hosts.join(","), places.port.to_string());
-    let mut prepare = Command::new(runner);
+    let missing = || Failure::new("Kafka is not installed: run `cargo xtask setup`");
+    let mut prepare = Command::new(setup.kafka.as_ref().ok_or_else(missing)?);
     prepare
-        .args(["kafka", "commands", "--nodes", "3", "--heap", "1g"])
-        .args(["--hosts", &hosts, "--port", &port])
-        // What a run has deleted is gone before the next one.
-        .args(["--set", "log.segment.delete.delay.ms=100", "--dir"])
+        .args(["kafka", "commands", "--heap", HEAP])
+        .args(["--nodes", &hosts.len().to_string()])
+        .args(["--hosts", &hosts.join(",")])
+        .args(["--port", &first_port.to_string()])
+        .args(properties.iter().flat_map(|property| ["--set", property]))
+        .arg("--dir")
         .arg(folder);
-    let told = tools::run(&mut prepare)?;
-    let words: Result<_, serde_json::Error> = told.lines().map(serde_json::from_str).collect();
-    words.map_err(|e| Failure::new(format!("no command to start Kafka: {e}: {told}")))
+    let output = tools::run(&mut prepare)?;
+    let words: Result<_, serde_json::Error> = output.lines().map(serde_json::from_str).collect();
+    words.map_err(|e| Failure::new(format!("no command to start Kafka: {e}: {output}")))
 }

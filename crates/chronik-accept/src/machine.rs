@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chronik_testkit::stats::percentile;
 use serde::{Deserialize, Serialize};
 
 use crate::{Failure, tools};
@@ -91,7 +92,8 @@ fn time_syncs(work: &Path) -> Result<(Duration, Duration), Failure> {
         taken.push(begun.elapsed());
     }
     taken.sort_unstable();
-    Ok((taken[SYNCS / 2], taken[SYNCS * 99 / 100]))
+    let at = |percent| percentile(&taken, percent).unwrap_or_default();
+    Ok((at(50.0), at(99.0)))
 }
 
 #[cfg(test)]

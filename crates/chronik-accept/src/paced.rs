@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use chronik_client::{ClientError, Connection};
 use chronik_protocol::{Request, Response};
+use chronik_testkit::stats::percentile;
 use chronik_types::ErrorCode;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -182,8 +183,7 @@ impl Latencies {
 
     /// What this many of a hundred are not longer than.
     pub(crate) fn percentile(&self, percent: usize) -> Duration {
-        let rank = (self.0.len() * percent).div_ceil(100);
-        self.0[rank.max(1) - 1]
+        percentile(&self.0, percent as f64).expect("`new` rejects an empty list")
     }
 }
 

@@ -19,6 +19,8 @@ mod windows;
 
 use std::time::Duration;
 
+use chronik_testkit::stats::median;
+
 use crate::{Failure, Outcome, Setup, Size};
 
 /// Parts that share a page.
@@ -147,12 +149,6 @@ const STORAGE: &[Part] = &[
         run: compaction::run,
     },
 ];
-
-/// The middle one; the upper of two.
-fn median<T: Ord + Copy>(values: &mut [T]) -> T {
-    values.sort_unstable();
-    values[values.len() / 2]
-}
 
 /// The median of the rounds that others are measured against, without those that a pause of the machine
 /// has made ten times the best: against these anything would pass.

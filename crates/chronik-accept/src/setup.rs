@@ -4,10 +4,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use chronik_testkit::{Launcher, Reserved};
+
 use crate::{Failure, tools};
 
 /// How far beyond its target a time may be in the short form: other work shares the machine there.
 pub const SLACK: u32 = 5;
+
+/// How long a start or a shutdown may take on a busy machine.
+pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How large a run is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +49,8 @@ impl Size {
 pub struct Setup {
     /// The binary to accept.
     pub chronik: PathBuf,
+    /// The binary that the run `upgrade` starts from.
+    pub old_chronik: Option<PathBuf>,
     /// A folder on a real disk; parts make folders of their own in it and remove them.
     pub work: PathBuf,
     /// The checkout, for the part that builds it.
@@ -93,6 +100,19 @@ impl Setup {
             .map_err(Failure::io(self.work.display()))
     }
 
+    /// A single node of the binary. It sees these environment variables and none of ours.
+    pub(crate) fn node(
+        &self,
+        data: &Path,
+        at: &Reserved,
+        environment: &[(&str, &str)],
+    ) -> Launcher {
+        let mut launcher = Launcher::new(&self.chronik, data);
+        launcher.listen(at.address).timeout(NODE_TIMEOUT);
+        launcher.clear_env().envs(environment.iter().copied());
+        launcher
+    }
+
     /// The binary's path.
     pub(crate) fn chronik(&self) -> &Path {
         &self.chronik
@@ -103,6 +123,7 @@ impl Setup {
     pub(crate) fn bare(strict: bool) -> Self {
         Self {
             chronik: "chronik".into(),
+            old_chronik: None,
             work: "work".into(),
             repository: ".".into(),
             librdkafka: None,

@@ -25,6 +25,7 @@ use chronik_client::{
 use chronik_io::Rng;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
 use chronik_verify::history::{Isolation, Operation, Outcome, Read, TopicPartition, Value};
+use chronik_verify::workload::produced;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -440,20 +441,10 @@ fn record_send(
     value: Value,
     result: Result<Delivered, SendError>,
 ) {
-    let (outcome, offset) = match &result {
-        Ok(delivered) => (Outcome::Ok, delivered.offset),
-        Err(error) if error.maybe_written => (Outcome::Unknown, None),
-        Err(_) => (Outcome::Fail, None),
-    };
     if let Err(error) = &result {
         recorder.note(format_args!("{process} {value}: {error}"));
     }
-    let operation = Operation::Produce {
-        at: at(partition),
-        value,
-        offset: offset.map(|offset| offset.get().unsigned_abs()),
-        transaction: None,
-    };
+    let (outcome, operation) = produced(at(partition), value, &result);
     recorder.ended(process, invoked, outcome, operation);
 }
 

@@ -1,80 +1,78 @@
-//! Where clients and driver write down what they see: history, event log and violations.
-//!
-//! Keeps: stamps grow strictly, so that the order in which operations began is never a tie.
+//! The history recorder of `chronik-verify` on the simulated clock, joined to the run's event log:
+//! every operation and violation is also a line of the log.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use chronik_verify::history::{Entry, History, Operation, Outcome, Process};
+use chronik_verify::history::{History, Operation, Outcome};
 
 use crate::event_log::EventLog;
 
 /// Cheap to clone; all clones write to the same place.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Recorder(Arc<Mutex<Inner>>);
-
-#[derive(Debug, Default)]
-struct Inner {
-    log: EventLog,
-    history: History,
-    violations: Vec<String>,
-    /// Virtual time where no host runs, as between two steps.
-    now: Duration,
-    last_stamp: u64,
+#[derive(Clone, Debug)]
+pub(crate) struct Recorder {
+    history: chronik_verify::Recorder,
+    events: Arc<Mutex<Events>>,
 }
 
-impl Inner {
+#[derive(Debug, Default)]
+struct Events {
+    log: EventLog,
+    /// Virtual time where no host runs, as between two steps.
+    now: Duration,
+}
+
+impl Events {
     fn now(&self) -> Duration {
         turmoil::sim_elapsed().unwrap_or(self.now)
     }
+}
 
-    fn stamp(&mut self) -> u64 {
-        let now = u64::try_from(self.now().as_nanos()).unwrap_or(u64::MAX);
-        self.last_stamp = now.max(self.last_stamp + 1);
-        self.last_stamp
-    }
+fn lock(events: &Mutex<Events>) -> MutexGuard<'_, Events> {
+    events.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-    fn note(&mut self, event: impl Display) {
-        let now = self.now();
-        self.log.note(now, event);
+impl Default for Recorder {
+    fn default() -> Self {
+        let events = Arc::new(Mutex::default());
+        let clock = Arc::clone(&events);
+        let history = chronik_verify::Recorder::with_clock(move || lock(&clock).now());
+        Self { history, events }
     }
 }
 
 impl Recorder {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Tells the time to those who ask outside of any host.
+    /// Sets the time for callers outside of any host.
     pub(crate) fn set_now(&self, now: Duration) {
-        self.lock().now = now;
+        lock(&self.events).now = now;
     }
 
     /// The beginning of an operation.
     pub(crate) fn stamp(&self) -> u64 {
-        self.lock().stamp()
+        self.history.stamp()
     }
 
     pub(crate) fn note(&self, event: impl Display) {
-        self.lock().note(event);
+        let mut events = lock(&self.events);
+        let now = events.now();
+        events.log.note(now, event);
     }
 
     /// How much was noted so far.
     pub(crate) fn noted(&self) -> usize {
-        self.lock().log.text().len()
+        lock(&self.events).log.text().len()
     }
 
     /// Whether anything that was noted since then contains these words.
     pub(crate) fn has_noted(&self, since: usize, words: &str) -> bool {
-        self.lock().log.text()[since..].contains(words)
+        lock(&self.events).log.text()[since..].contains(words)
     }
 
     /// A promise was broken in a way that the history does not show.
     pub(crate) fn violation(&self, what: impl Display) {
-        let mut inner = self.lock();
-        inner.note(format_args!("VIOLATION {what}"));
-        inner.violations.push(what.to_string());
+        self.note(format_args!("VIOLATION {what}"));
+        self.history.violation(what);
     }
 
     /// An operation that ends now.
@@ -85,39 +83,26 @@ impl Recorder {
         outcome: Outcome,
         operation: Operation,
     ) {
-        let mut inner = self.lock();
-        inner.note(format_args!(
-            "{process} {invoked_ns} {}",
-            describe(outcome, &operation)
-        ));
-        let returned_ns = inner.stamp();
-        inner.history.entries.push(Entry {
-            process: Process(process),
-            invoked_ns,
-            returned_ns,
-            outcome,
-            operation,
-        });
+        let described = describe(outcome, &operation);
+        self.note(format_args!("{process} {invoked_ns} {described}"));
+        self.history.ended(process, invoked_ns, outcome, operation);
     }
 
     /// How many records were acknowledged so far.
     pub(crate) fn acknowledged(&self) -> usize {
-        let is_acknowledged = |entry: &&Entry| {
-            entry.outcome == Outcome::Ok && matches!(entry.operation, Operation::Produce { .. })
-        };
-        let inner = self.lock();
-        inner.history.entries.iter().filter(is_acknowledged).count()
+        self.history.acknowledged()
     }
 
     /// Every partition was read to its end.
     pub(crate) fn read_to_the_end(&self) {
-        self.lock().history.read_to_the_end = true;
+        self.history.read_to_the_end();
     }
 
     /// What was written down: the log, the history and the violations.
     pub(crate) fn take(&self) -> (EventLog, History, Vec<String>) {
-        let inner = std::mem::take(&mut *self.lock());
-        (inner.log, inner.history, inner.violations)
+        let (history, violations) = self.history.take();
+        let events = std::mem::take(&mut *lock(&self.events));
+        (events.log, history, violations)
     }
 }
 

@@ -5,10 +5,19 @@
 //! to the anomalies in it. Both know Kafka's rules and nothing of Chronik, so the same judge serves
 //! simulated nodes, real processes and brokers of others.
 //!
-//! Absent: no network and no files; whoever runs a workload records it and calls the checker.
+//! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`] and the
+//! members of a [`group`] are the clients that feed it.
+//!
+//! Absent: processes, files and faults. The caller starts the nodes and breaks them.
 
 pub mod checker;
+pub mod content;
+pub mod group;
 pub mod history;
+mod recorder;
+pub mod workload;
 
 pub use checker::{Anomaly, check};
 pub use history::{Entry, History, Operation, Outcome};
+pub use recorder::Recorder;
+pub use workload::{Reader, Workload, Writer};

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chronik_accept::{Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, page};
+use chronik_accept::{
+    Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, compare, page,
+};
 use clap::Parser;
 
 #[derive(Parser)]
@@ -19,6 +21,9 @@ struct Args {
     /// The binary to accept
     #[arg(long)]
     chronik: PathBuf,
+    /// The binary that the run `upgrade` starts from
+    #[arg(long)]
+    old_chronik: Option<PathBuf>,
     /// The checkout
     #[arg(long)]
     repository: PathBuf,
@@ -58,24 +63,22 @@ struct Args {
     /// Run this part alone; may be given several times
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
+    #[command(flatten)]
+    compare: compare::Options,
 }
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let Some(run) = RUNS.iter().find(|run| run.name == args.run) else {
-        eprintln!("no run {}", args.run);
-        return ExitCode::from(2);
-    };
-    let unknown = |name: &&String| run.parts.iter().all(|part| part.name != name.as_str());
-    if let Some(unknown) = args.only.iter().find(unknown) {
-        eprintln!("no part {unknown}; there are:");
-        for part in run.parts {
-            eprintln!("  {:10} {}", part.name, part.about);
+    let run = match find_run(&args) {
+        Ok(run) => run,
+        Err(usage) => {
+            eprintln!("{usage}");
+            return ExitCode::from(2);
         }
-        return ExitCode::from(2);
-    }
+    };
     let setup = Setup {
         chronik: args.chronik.clone(),
+        old_chronik: args.old_chronik.clone(),
         work: args.work.clone(),
         repository: args.repository.clone(),
         librdkafka: args.librdkafka.clone(),
@@ -88,9 +91,14 @@ fn main() -> ExitCode {
         eprintln!("{reason}");
         return ExitCode::FAILURE;
     }
-    let done = match (&args.results, &args.page) {
-        (Some(results), Some(page)) if !args.short => long(&args, run, &setup, results, page),
-        _ => Ok(short(&args, run, &setup)),
+    let files = args.results.as_ref().zip(args.page.as_ref());
+    let done = match (run, files.filter(|_| !args.short)) {
+        (Some(run), Some((results, page))) => long(&args, run, &setup, results, page),
+        (Some(run), None) => Ok(short(&args, run, &setup)),
+        (None, Some((results, page))) => {
+            compare::run(&setup, &args.compare, &args.only, results, page).map(|()| true)
+        }
+        (None, None) => Err("compare has no short form; use --quick".to_owned()),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -102,6 +110,22 @@ fn main() -> ExitCode {
     }
 }
 
+/// The run with the given name and parts; `None` for `compare`, which has workloads, not parts.
+fn find_run(args: &Args) -> Result<Option<&'static Run>, String> {
+    if args.run == compare::NAME {
+        return Ok(None);
+    }
+    let run = RUNS.iter().find(|run| run.name == args.run);
+    let run = run.ok_or_else(|| format!("unknown run {}", args.run))?;
+    let unknown = |name: &&String| run.parts.iter().all(|part| part.name != name.as_str());
+    let Some(unknown) = args.only.iter().find(unknown) else {
+        return Ok(Some(run));
+    };
+    let line = |part: &Part| format!("\n  {:10} {}", part.name, part.about);
+    let parts: String = run.parts.iter().map(line).collect();
+    Err(format!("unknown part {unknown}; the parts are:{parts}"))
+}
+
 /// The parts asked for.
 fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
     let asked = |part: &&Part| args.only.is_empty() || args.only.iter().any(|o| o == part.name);
@@ -110,7 +134,7 @@ fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
 
 /// Runs the parts like tests; true if all passed.
 fn short(args: &Args, run: &Run, setup: &Setup) -> bool {
-    println!("short form: times and sizes are held against {SLACK} times their targets");
+    println!("short form: times and sizes may be up to {SLACK} times their targets");
     let begun = Instant::now();
     let (mut passed, mut failed) = (0, 0);
     for part in chosen(args, run) {
@@ -166,7 +190,7 @@ fn long(
     for part in chosen(args, run) {
         let path = stored_at(results, part);
         if !args.again && stored(&path).is_some_and(|old| old.commit == args.commit) {
-            eprintln!("{}: run before for this commit", part.name);
+            eprintln!("{}: already measured for this commit", part.name);
             continue;
         }
         let begun = Instant::now();
@@ -200,7 +224,7 @@ fn long(
     written(page_path, page(run, &known))?;
     let missed = known.iter().filter(|one| !one.outcome.is_met()).count();
     eprintln!(
-        "{} parts, {missed} with a missed target, {failures} not carried out: {}",
+        "{} parts, {missed} with a missed target, {failures} failed to run: {}",
         known.len(),
         page_path.display()
     );

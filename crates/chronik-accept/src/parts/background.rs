@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{Client, NewTopic, OffsetSpec};
+use chronik_testkit::stats::median;
+use chronik_testkit::{Node, Reserved};
 use chronik_types::PartitionId;
 
-use super::{baseline, interleaved, is_within, median, millis, times};
+use super::{baseline, interleaved, is_within, millis, times};
 use crate::disk::write_back;
 use crate::fill::Fill;
-use crate::metrics::Metrics;
 use crate::setup::{block_on, progress};
 use crate::steady::Steady;
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const TIMES_MAX: u32 = 2;
 
@@ -53,10 +54,10 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         write_back()?;
         node.resume()?;
         load.warm(&node.kafka, time / 10).await?;
-        let (before, metrics) = (Work::of(node).await?, Metrics::read(&node.http)?);
+        let (before, metrics) = (Work::of(node).await?, node.metrics()?);
         let measured = load.start(&node.kafka).await?.finish_after(time).await?;
         let done = Work::of(node).await?.since(before);
-        let window = Metrics::read(&node.http)?.quantile_since(&metrics, SYNCS, 0.99)?;
+        let window = node.metrics()?.quantile_since(&metrics, SYNCS, 0.99)?;
         node.pause()?;
         latencies[kind].push(measured.percentile(size.percentile()));
         windows[kind].push(window);
@@ -113,7 +114,7 @@ async fn start_quiet(
         ("CHRONIK_JOURNAL_FILE_BYTES", &*journal.to_string()),
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "1099511627776"),
     ];
-    let node = Node::start(setup.chronik(), data, at, &environment)?;
+    let node = setup.node(data, at, &environment).start()?;
     create(&node, |_| Vec::new()).await?;
     // Once the first small file is full, one is written to and the next is made.
     let first = Fill::new("first", 1, 20_000);
@@ -121,7 +122,7 @@ async fn start_quiet(
     first.write(&node.kafka).await?;
     until("the journal is not filled", async || {
         tokio::time::sleep(LOOK).await;
-        Ok(Metrics::read(&node.http)?.sum("chronik_journal_files_bytes", "")? > 2 * journal)
+        Ok(node.metrics()?.sum("chronik_journal_files_bytes")? > 2 * journal)
     })
     .await?;
     Ok(node)
@@ -140,7 +141,7 @@ async fn start_busy(
     if size == Size::Short {
         environment.push(("CHRONIK_CHECKPOINT_MAX_BYTES", "2097152"));
     }
-    let node = Node::start(setup.chronik(), data, at, &environment)?;
+    let node = setup.node(data, at, &environment).start()?;
     create(&node, |topic| {
         let own = match topic {
             "deleted" => ("retention.bytes", segment.to_string()),
@@ -205,10 +206,10 @@ impl Work {
         let starts: BTreeMap<_, _> = client
             .list_offsets(topic, &earliest.collect::<Vec<_>>())
             .await?;
-        let metrics = Metrics::read(&node.http)?;
+        let metrics = node.metrics()?;
         Ok(Self {
-            checkpoints: metrics.sum("chronik_checkpoints", "")?,
-            compactions: metrics.sum("chronik_cleaner_runs", "")?,
+            checkpoints: metrics.sum("chronik_checkpoints")?,
+            compactions: metrics.sum("chronik_cleaner_runs")?,
             deleted: starts
                 .values()
                 .flatten()

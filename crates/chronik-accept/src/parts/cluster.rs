@@ -18,14 +18,14 @@ mod thousand;
 mod views;
 
 use chronik_types::PartitionId;
+use chronik_verify::Workload;
 use chronik_verify::history::{Operation, Outcome as Ended};
+use chronik_verify::workload::value;
 
 use super::Part;
 use crate::cluster::NODES;
 use crate::judge::Judgement;
 use crate::librdkafka::Heard;
-use crate::load::value;
-use crate::recorder::Recorder;
 use crate::{Failure, Outcome};
 use beside::Beside;
 
@@ -36,7 +36,7 @@ a record every 5 ms, with the library's defaults unless a row says otherwise.
 
 Three nodes of a real Kafka 4.3 run on the same machine in the same run, with 1 GB of heap each and
 Kafka's defaults, but that deleted files go at once: what they acknowledge is in memory, not synced.
-Its runs lie between ours, and whoever is not measured idles. They are fewer, because they take longer,
+Its runs lie between ours, and the system that is not measured idles. They are fewer, because they take longer,
 some of them minutes: a p95 of fewer than 20 is the longest.
 
 ";
@@ -59,7 +59,7 @@ pub(super) const PARTS: &[Part] = &[
     },
     Part {
         name: "cut",
-        about: "a partition's leader falls silent",
+        about: "a partition's leader stops responding",
         run: cut::run,
     },
     Part {
@@ -74,7 +74,7 @@ pub(super) const PARTS: &[Part] = &[
     },
     Part {
         name: "views",
-        about: "all nodes tell the same",
+        about: "all nodes return the same metadata",
         run: views::run,
     },
     Part {
@@ -97,7 +97,8 @@ fn another_than(node: i32) -> i32 {
 
 /// Writes a sender's records down for the checker. They count as sent together and answered one by
 /// one: no order is claimed that the brokers could break without anybody having seen it.
-fn note(recorder: &Recorder, process: u32, partition: i32, heard: &Heard) {
+fn note(workload: &Workload, process: u32, partition: i32, heard: &Heard) {
+    let recorder = &workload.recorder;
     let acknowledged = heard.acknowledged.iter();
     let acknowledged = acknowledged.map(|a| (a.number, Ended::Ok, Some(a.offset)));
     let failed = heard.failed.iter();
@@ -110,7 +111,7 @@ fn note(recorder: &Recorder, process: u32, partition: i32, heard: &Heard) {
         .collect();
     for (invoked, (number, outcome, offset)) in sent {
         let operation = Operation::Produce {
-            at: recorder.place(PartitionId::new(partition)),
+            at: workload.at(PartitionId::new(partition)),
             value: value(process, number),
             offset,
             transaction: None,

@@ -13,10 +13,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_client::{Client, Connection, OffsetSpec};
 use chronik_protocol::BatchIter;
+use chronik_testkit::Reserved;
+use chronik_testkit::stats::median;
 use chronik_types::PartitionId;
 use tokio::task::JoinSet;
 
-use super::{baseline, interleaved, is_within, median, mib, millis, times};
+use super::{baseline, interleaved, is_within, mib, millis, times};
 use crate::batches::{FETCH, create_topic, fetch_from};
 use crate::disk::{make_cold, write_back};
 use crate::fill::Fill;
@@ -24,7 +26,7 @@ use crate::paced::{Latencies, expect_no_errors};
 use crate::process::BytesRead;
 use crate::setup::{block_on, progress};
 use crate::steady::{RECORDS, Steady};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const TIMES_MAX: u32 = 2;
 const READERS: i32 = 8;
@@ -45,7 +47,7 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let time = size.pick(Duration::from_secs(12), Duration::from_secs(2));
     let folder = setup.folder("cold")?;
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     let old = Fill::new("cold", READERS, size.pick(4_000_000, 40_000));
     old.create(&node.kafka).await?;
     old.write(&node.kafka).await?;

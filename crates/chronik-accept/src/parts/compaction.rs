@@ -10,15 +10,16 @@ use std::time::{Duration, Instant};
 use chronik_client::{
     Client, ConfigChange, NewTopic, OffsetSpec, Producer, ProducerOptions, ProducerRecord,
 };
+use chronik_testkit::stats::median;
+use chronik_testkit::{Metrics, Node, Reserved};
 use chronik_types::PartitionId;
+use chronik_verify::content::{content, now};
 
-use super::{median, mib};
-use crate::content::{content, now};
+use super::mib;
 use crate::disk::files;
-use crate::metrics::Metrics;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const VALUE_BYTES: usize = 1024;
 const SEGMENT_BYTES: u64 = 100 << 20;
@@ -43,14 +44,14 @@ async fn compaction(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let topics: Vec<String> = (0..size.pick(3, 1)).map(|n| format!("keyed-{n}")).collect();
     let folder = setup.folder("compaction")?;
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &UNBOUND)?;
+    let node = setup.node(folder.path(), &at, &UNBOUND).start()?;
     for topic in &topics {
         write(&node.kafka, topic, segment, records, keys).await?;
         progress(format_args!("compaction: {topic} written"));
     }
     // A clean stop leaves nothing to a checkpoint, which compaction would have to wait for.
     node.terminate()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &UNBOUND)?;
+    let node = setup.node(folder.path(), &at, &UNBOUND).start()?;
     let mut runs = Vec::new();
     for topic in &topics {
         let run = compact(&node, topic, folder.path()).await?;
@@ -137,15 +138,15 @@ struct Compacted {
 async fn compact(node: &Node, topic: &str, data: &Path) -> Result<Compacted, Failure> {
     let log = data.join(format!("{topic}-0"));
     let (segments, bytes) = closed(&log);
-    let before = Metrics::read(&node.http)?;
+    let before = node.metrics()?;
     let cpu = Cpu::of(node.pid())?;
     let client = Client::connect(std::slice::from_ref(&node.kafka)).await?;
     let change = ConfigChange::Set("cleanup.policy".to_owned(), "compact".to_owned());
     client.alter_topic_configs(topic, &[change]).await?;
     let begun = Instant::now();
     let after = loop {
-        let now = Metrics::read(&node.http)?;
-        if now.sum("chronik_cleaner_runs", "")? > before.sum("chronik_cleaner_runs", "")? {
+        let now = node.metrics()?;
+        if now.sum("chronik_cleaner_runs")? > before.sum("chronik_cleaner_runs")? {
             break now;
         }
         if begun.elapsed() > PATIENCE {
@@ -156,12 +157,12 @@ async fn compact(node: &Node, topic: &str, data: &Path) -> Result<Compacted, Fai
         tokio::time::sleep(LOOK).await;
     };
     let used = Cpu::of(node.pid())?.since(&cpu);
-    let dropped = |metrics: &Metrics| metrics.sum("chronik_cleaner_records_dropped", "");
+    let dropped = |metrics: &Metrics| metrics.sum("chronik_cleaner_records_dropped");
     Ok(Compacted {
         segments,
         bytes,
         left: closed(&log).1,
-        millis: after.sum("chronik_cleaner_last_run_milliseconds", "")?,
+        millis: after.sum("chronik_cleaner_last_run_milliseconds")?,
         cpu_millis: u64::try_from(used.as_millis()).unwrap_or(u64::MAX),
         dropped: dropped(&after)? - dropped(&before)?,
     })

@@ -5,10 +5,12 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use chronik_testkit::Reserved;
+
 use crate::fill::{Fill, Reading, VALUE_BYTES};
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, tools};
 
 const PARTITIONS: i32 = 16;
 
@@ -19,7 +21,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
     let folder = setup.folder("million")?;
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     let fill = Fill::new("million", PARTITIONS, records);
     fill.create(&node.kafka).await?;
     let mut outcome = Outcome::default();
@@ -114,7 +116,7 @@ fn parse(mut output: impl BufRead, partitions: i32) -> Result<Reading, Failure> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::content::content;
+    use chronik_verify::content::content;
 
     #[test]
     fn kcats_output_is_read_record_by_record_whatever_bytes_they_hold() {

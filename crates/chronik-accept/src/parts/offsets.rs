@@ -8,18 +8,19 @@
 use std::time::{Duration, Instant};
 
 use chronik_client::{Client, Connection};
+use chronik_testkit::stats::median;
+use chronik_testkit::{Node, Reserved};
 
-use super::{is_within, median, mib, millis};
+use super::{is_within, mib, millis};
 use crate::batches::create_topic;
 use crate::committed::{
     COMMIT, PARTITIONS, SHARDS, TOPIC, commit, commit_all, count_right, one_of_each_shard,
     until_right,
 };
-use crate::metrics::Metrics;
 use crate::paced::{Pace, Paced};
 use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const LOAD_MAX: Duration = Duration::from_secs(1);
 const WINDOWS_MAX: u32 = 2;
@@ -34,7 +35,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let (groups, times) = (size.pick(10_000, 400), size.pick(5, 2));
     let folder = setup.folder("offsets")?;
     let at = Reserved::new()?;
-    let mut node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let mut node = setup.node(folder.path(), &at, &[]).start()?;
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, TOPIC, PARTITIONS).await?;
     // It makes the topic of the offsets, where there is none.
@@ -45,7 +46,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let all: Vec<i32> = (0..groups).collect();
     commit_all(&node.kafka, &all).await?;
     let asked = one_of_each_shard(&all).into_iter();
-    let asked: Vec<_> = asked.map(|group| (group, at.address())).collect();
+    let asked: Vec<_> = asked.map(|group| (group, at.address.to_string())).collect();
     if asked.len() != SHARDS.unsigned_abs() as usize {
         return Err(Failure::new(
             "too few groups for a right answer of every partition",
@@ -56,7 +57,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     for time in 1..=times {
         node.kill()?;
         let begun = Instant::now();
-        node = Node::spawn(setup.chronik(), folder.path(), &at, &[])?;
+        node = setup.node(folder.path(), &at, &[]).spawn()?;
         until_right(&asked, begun).await?;
         taken.push(begun.elapsed());
         node.wait_ready()?;
@@ -112,10 +113,10 @@ async fn commits(
     let percent = size.percentile();
     let mut measured = Vec::new();
     for _ in 0..times {
-        let before = Metrics::read(&node.http)?;
+        let before = node.metrics()?;
         let running = Paced::start(&node.kafka, COMMIT, pace, one).await?;
         let latencies = running.finish_after(time).await?;
-        let after = Metrics::read(&node.http)?;
+        let after = node.metrics()?;
         let share = percent as f64 / 100.0;
         let window = after.quantile_since(&before, "chronik_journal_sync_seconds", share)?;
         let (p50, judged) = (latencies.percentile(50), latencies.percentile(percent));

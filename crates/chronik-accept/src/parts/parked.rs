@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use chronik_client::{Connection, ConnectionOptions};
+use chronik_testkit::{Node, Reserved};
 use tokio::task::JoinSet;
 
 use super::millis;
@@ -12,7 +13,7 @@ use crate::batches::{
 };
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, tools};
 
 /// CPU per minute that is allowed.
 const CPU_MAX: Duration = Duration::from_millis(20);
@@ -36,12 +37,9 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     tools::raise_open_files()?;
     let folder = setup.folder("parked")?;
     let at = Reserved::new()?;
-    let node = Node::start(
-        setup.chronik(),
-        folder.path(),
-        &at,
-        size.pick(&[][..], &SMALL[..]),
-    )?;
+    let node = setup
+        .node(folder.path(), &at, size.pick(&[][..], &SMALL[..]))
+        .start()?;
     let writer = Connection::connect(&node.kafka).await?;
     create_topic(&writer, "quiet", 1).await?;
     let options = ConnectionOptions {

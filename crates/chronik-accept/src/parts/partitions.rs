@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated::ProduceRequest;
+use chronik_testkit::stats::median;
+use chronik_testkit::{Node, Reserved};
 
-use super::{interleaved, median, mib, millis};
+use super::{interleaved, mib, millis};
 use crate::batches::{PRODUCE, batch, create_topic, produce_to};
 use crate::disk::write_back;
 use crate::paced::{Pace, Paced};
 use crate::process::{Cpu, resident_bytes};
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, SLACK, Setup, Size, tools};
+use crate::{Failure, Outcome, SLACK, Setup, Size, tools};
 
 const CREATE_MAX: Duration = Duration::from_millis(400);
 const IDLE_BYTES_MAX: u64 = 10_000_000;
@@ -42,7 +44,7 @@ async fn partitions(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
     let folders = (setup.folder("few")?, setup.folder("many")?);
     let (at, at_many) = (Reserved::new()?, Reserved::new()?);
-    let few = Node::start(setup.chronik(), folders.0.path(), &at, &[])?;
+    let few = setup.node(folders.0.path(), &at, &[]).start()?;
     create_topic(&Connection::connect(&few.kafka).await?, "few", SPREAD).await?;
     few.pause()?;
     let many = create_many(
@@ -105,7 +107,7 @@ async fn create_many(
     outcome: &mut Outcome,
 ) -> Result<Node, Failure> {
     let idle = size.pick(Duration::from_secs(15), Duration::from_millis(500));
-    let node = Node::start(setup.chronik(), data, at, &[])?;
+    let node = setup.node(data, at, &[]).start()?;
     let connection = Connection::connect(&node.kafka).await?;
     // The first topic of a node waits for its controller.
     create_topic(&connection, "first", 1).await?;
@@ -133,7 +135,7 @@ async fn create_many(
     let made = resident_bytes(node.pid())?;
     node.terminate()?;
     let begun = Instant::now();
-    let node = Node::start(setup.chronik(), data, at, &[])?;
+    let node = setup.node(data, at, &[]).start()?;
     let started = begun.elapsed();
     tokio::time::sleep(idle).await;
     let again = resident_bytes(node.pid())?;

@@ -5,13 +5,14 @@
 //! records: otherwise the cut is no cut, and the run proves nothing.
 
 use std::path::Path;
-use std::sync::Arc;
+
+use chronik_testkit::Reserved;
 
 use crate::image::Image;
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, tools};
 
 /// Small journal files and frequent checkpoints: every round goes through all of them.
 const SMALL: [(&str, &str); 2] = [
@@ -61,7 +62,7 @@ fn impossible(setup: &Setup) -> Result<Option<String>, Failure> {
 
 async fn cut(
     setup: &Setup,
-    rounds: u64,
+    rounds: usize,
     durability: &str,
     keep: &Path,
 ) -> Result<Judgement, Failure> {
@@ -72,20 +73,20 @@ async fn cut(
     let at = Reserved::new()?;
     let mut environment = SMALL.to_vec();
     environment.push(("CHRONIK_DURABILITY", durability));
-    let mut node = Node::start(setup.chronik(), &data, &at, &environment)?;
-    let mut load = Load::start(&node.kafka).await?;
+    let mut node = setup.node(&data, &at, &environment).start()?;
+    let load = Load::start(&node.kafka).await?;
     for round in 1..=rounds {
         load.progress(1500 + round * 337 % 1000).await?;
         node.pause()?;
         image.copy()?;
         node.kill()?;
         image.go_on_from_the_copy()?;
-        node = Node::start(setup.chronik(), &data, &at, &environment)?;
+        node = setup.node(&data, &at, &environment).start()?;
         progress(format_args!("power ({durability}): {round} of {rounds}"));
     }
     load.progress(100).await?;
-    let recorder = load.finish().await?;
-    let judgement = judge(&node.kafka, &Arc::clone(&recorder), keep).await?;
+    let workload = load.finish().await?;
+    let judgement = judge(&node.kafka, &workload, keep).await?;
     node.kill()?;
     Ok(judgement)
 }

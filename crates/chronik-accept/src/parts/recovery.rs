@@ -3,13 +3,14 @@
 
 use std::time::Instant;
 
+use chronik_testkit::Reserved;
+
 use super::{mib, millis};
 use crate::disk::{drop_caches, size_of};
 use crate::fill::Fill;
-use crate::metrics::Metrics;
 use crate::process::BytesRead;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 /// Bytes that a start may read with 16 MB that are not checkpointed.
 const READ_MAX: u64 = 64_000_000;
@@ -25,21 +26,21 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     // Of 1,024 bytes each: 1 GB, then 16 MB.
     let old = Fill::new("old", PARTITIONS, size.pick(976_563, 97_657));
     let new = old.then(size.pick(15_625, 7_813));
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     old.create(&node.kafka).await?;
     old.write(&node.kafka).await?;
     progress(format_args!("recovery: {} written", mib(old.bytes())));
     // A clean stop checkpoints everything.
     node.terminate()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     new.write(&node.kafka).await?;
-    let lag = Metrics::read(&node.http)?.sum("chronik_checkpoint_lag_bytes", "")?;
+    let lag = node.metrics()?.sum("chronik_checkpoint_lag_bytes")?;
     node.kill()?;
     let cold = drop_caches();
     // The kernel reads the binary for the process too, which is not what this is about.
     std::fs::read(setup.chronik()).map_err(Failure::io("the binary"))?;
     let begun = Instant::now();
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     let taken = begun.elapsed();
     let read = BytesRead::of(node.pid())?;
     let most = read.by_calls.max(read.from_disk);

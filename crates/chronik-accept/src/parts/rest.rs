@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use super::{median, mib};
+use chronik_testkit::Reserved;
+use chronik_testkit::stats::median;
+
+use super::mib;
 use crate::fill::Fill;
 use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, SLACK, Setup, Size};
+use crate::{Failure, Outcome, SLACK, Setup, Size};
 
 const EMPTY_MAX: u64 = 20 << 20;
 const FILLED_MAX: u64 = 32 << 20;
@@ -38,7 +41,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     );
     let folder = setup.folder("rest")?;
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let node = setup.node(folder.path(), &at, &[]).start()?;
     let fill = Fill::new("million", 16, size.pick(1_000_000, 20_000));
     fill.create(&node.kafka).await?;
     fill.write(&node.kafka).await?;
@@ -64,7 +67,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 /// Starts a node with defaults, leaves it alone, and looks.
 async fn at_rest(setup: &Setup, data: &std::path::Path, idle: Duration) -> Result<u64, Failure> {
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), data, &at, &[])?;
+    let node = setup.node(data, &at, &[]).start()?;
     tokio::time::sleep(idle).await;
     let bytes = resident_bytes(node.pid())?;
     node.terminate()?;

@@ -4,15 +4,16 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use chronik_testkit::Reserved;
+use chronik_testkit::stats::median;
 use chronik_types::ErrorCode;
 
-use super::{median, mib, millis};
+use super::{mib, millis};
 use crate::batches::{GIVE_UP, PAUSE, PRODUCE, batch_of_one, connect_early, produce_request};
 use crate::fill::Fill;
-use crate::metrics::Metrics;
 use crate::setup::{block_on, progress};
 use crate::steady::Steady;
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const START_MAX: Duration = Duration::from_secs(2);
 const LAG_MAX: u64 = 128 << 20;
@@ -30,7 +31,7 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let time = size.pick(Duration::from_secs(9), Duration::from_secs(1));
     let folder = setup.folder("restart")?;
     let at = Reserved::new()?;
-    let mut node = Node::start(setup.chronik(), folder.path(), &at, &[])?;
+    let mut node = setup.node(folder.path(), &at, &[]).start()?;
     let old = Fill::new("old", PARTITIONS, size.pick(9_765_625, 40_000));
     old.create(&node.kafka).await?;
     old.write(&node.kafka).await?;
@@ -47,14 +48,14 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         let begun = Instant::now();
         // Not always at the same point of a checkpoint, which comes every three seconds.
         while begun.elapsed() < time + time_of * time / 13 {
-            lags.push(Metrics::read(&node.http)?.sum("chronik_checkpoint_lag_bytes", "")?);
+            lags.push(node.metrics()?.sum("chronik_checkpoint_lag_bytes")?);
             tokio::time::sleep(LOOK).await;
         }
         node.kill()?;
         drop(running);
         let begun = Instant::now();
-        node = Node::spawn(setup.chronik(), folder.path(), &at, &[])?;
-        first_acknowledged(&at.address(), record.clone(), begun).await?;
+        node = setup.node(folder.path(), &at, &[]).spawn()?;
+        first_acknowledged(&at.address.to_string(), record.clone(), begun).await?;
         taken.push(begun.elapsed());
         node.wait_ready()?;
         progress(format_args!(

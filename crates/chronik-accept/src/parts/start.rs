@@ -4,12 +4,15 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{median, millis};
+use chronik_testkit::Reserved;
+use chronik_testkit::stats::median;
+
+use super::millis;
 use crate::batches::{
     PRODUCE, batch_of_one, check_produced, connect_early, create_topic, produce_request,
 };
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
 const MEDIAN_MAX: Duration = Duration::from_millis(100);
 const WORST_MAX: Duration = Duration::from_millis(500);
@@ -55,11 +58,11 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 /// One start on an empty directory.
 async fn once(setup: &Setup, folder: &Path) -> Result<Duration, Failure> {
     let at = Reserved::new()?;
-    let address = at.address();
+    let address = at.address.to_string();
     let record = batch_of_one(0, 1024)?;
     let class = [("CHRONIK_DURABILITY", "quorum-fsync")];
     let begun = Instant::now();
-    let _node = Node::spawn(setup.chronik(), folder, &at, &class)?;
+    let _node = setup.node(folder, &at, &class).spawn()?;
     let connection = connect_early(&address, begun).await?;
     create_topic(&connection, "first", 1).await?;
     let request = produce_request("first", 0, record);

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use chronik_client::Connection;
+use chronik_testkit::Reserved;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::task::JoinSet;
 
 use crate::batches::{PRODUCE, batch_of_one, check_produced, create_topic, produce_request};
-use crate::metrics::Metrics;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Node, Outcome, Reserved, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, tools};
 
 const CONNECTIONS: u64 = 8;
 /// Requests under way on each connection.
@@ -72,7 +72,7 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     let folder = setup.folder("windows")?;
     let data = folder.path().join("data");
     let at = Reserved::new()?;
-    let node = Node::start(setup.chronik(), &data, &at, &[])?;
+    let node = setup.node(&data, &at, &[]).start()?;
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, "counted", partitions).await?;
     // Every partition has its files before counting begins.
@@ -84,7 +84,7 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     .await?;
     let trace = folder.path().join("trace");
     let strace = Strace::attach(node.pid(), &trace)?;
-    let windows = || Metrics::read(&node.http)?.sum("chronik_journal_windows", "");
+    let windows = || node.metrics()?.sum("chronik_journal_windows");
     let before = windows()?;
     load(&node.kafka, partitions, requests).await?;
     let after = windows()?;

@@ -3,7 +3,6 @@
 mod refused;
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,28 +14,10 @@ use chronik_io::{Clock, Env, Exit, Rng};
 use chronik_protocol::generated as m;
 use chronik_server::settings::{Endpoint, NodeConfig, Source};
 use chronik_server::{Node, StartError, Voter};
+use chronik_testkit::Reserved;
 use chronik_types::{NodeId, Offset, PartitionId};
-use tokio::net::TcpSocket;
 
 use crate::log;
-
-/// An address that stays ours while nobody listens there.
-struct Reserved {
-    address: SocketAddr,
-    _holder: TcpSocket,
-}
-
-impl Reserved {
-    fn new() -> Self {
-        let holder = TcpSocket::new_v4().unwrap();
-        holder.set_reuseaddr(true).unwrap();
-        holder.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        Self {
-            address: holder.local_addr().unwrap(),
-            _holder: holder,
-        }
-    }
-}
 
 struct Cluster {
     dir: tempfile::TempDir,
@@ -62,7 +43,7 @@ impl Cluster {
                 .prefix("chronik-cluster-")
                 .tempdir_in(env!("CARGO_TARGET_TMPDIR"))
                 .unwrap(),
-            addresses: (0..3).map(|_| Reserved::new()).collect(),
+            addresses: (0..3).map(|_| Reserved::new().unwrap()).collect(),
         }
     }
 
@@ -538,7 +519,7 @@ async fn a_node_comes_back_at_another_address_with_its_disk_or_an_empty_one() {
         if is_empty {
             std::fs::remove_dir_all(cluster.data_dir(3)).unwrap();
         }
-        let moved = Reserved::new().address.to_string();
+        let moved = Reserved::new().unwrap().address.to_string();
         let three = cluster.start_with(3, |config| {
             config.voters = cluster.voters();
             config.voters[2].address.clone_from(&moved);
@@ -559,7 +540,7 @@ async fn all_voters_come_back_at_other_addresses() {
     for node in nodes {
         node.shutdown().await;
     }
-    let moved = (0..3).map(|_| Reserved::new()).collect();
+    let moved = (0..3).map(|_| Reserved::new().unwrap()).collect();
     let _nobody_elses = std::mem::replace(&mut cluster.addresses, moved);
     let nodes = [
         cluster.start(1).await,

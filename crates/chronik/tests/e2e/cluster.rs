@@ -10,11 +10,9 @@ mod faults;
 mod gone_for_good;
 mod groups;
 mod growth;
-mod history;
 mod leaders;
 mod links;
 mod load;
-mod members;
 mod metadata;
 mod min_isr;
 mod moving;
@@ -23,18 +21,20 @@ mod scenarios;
 mod scripts;
 mod status;
 mod watch;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_client::{Client, Connection, NewTopic};
 use chronik_protocol::generated as m;
+use chronik_testkit::{Addresses, Launcher, Network};
 
-use crate::node::{Log, Node, Reserved, data_dir};
-use links::Links;
+use crate::node::{BINARY, Node, data_dir};
 
 /// What all three have in common, as an operator would write it.
 fn settings(voters: &[String], secret: &str) -> String {
@@ -45,19 +45,19 @@ fn settings(voters: &[String], secret: &str) -> String {
     )
 }
 
+/// The test kit's cluster, with one configuration file and with errors as panics.
 struct Cluster {
+    nodes: chronik_testkit::Cluster,
     dir: tempfile::TempDir,
-    /// Where each node listens for clients.
-    kafka: Vec<String>,
-    /// Where each node listens for the others.
-    internal: Vec<String>,
-    _reserved: Vec<Reserved>,
-    links: Option<Links>,
-    /// What the processes of a node find in their environment.
-    environment: BTreeMap<usize, Vec<(&'static str, String)>>,
-    nodes: BTreeMap<usize, Node>,
-    /// What every process of a node has logged.
-    logs: Vec<(usize, Log)>,
+}
+
+/// Gives `kafka` and `internal`, the listeners of the nodes.
+impl Deref for Cluster {
+    type Target = Addresses;
+
+    fn deref(&self) -> &Addresses {
+        &self.nodes.addresses
+    }
 }
 
 impl Cluster {
@@ -79,82 +79,67 @@ impl Cluster {
     }
 
     fn with(more: &str) -> Self {
-        let reserved: Vec<_> = (0..6).map(|_| Reserved::new()).collect();
-        let mut addresses: Vec<_> = reserved.iter().map(|r| r.address.to_string()).collect();
-        let internal = addresses.split_off(3);
-        let mut cluster = Self::at(addresses, internal, more);
-        cluster._reserved = reserved;
-        cluster
+        Self::at(Addresses::loopback(1).unwrap(), more)
     }
 
     /// Three nodes that are still to be started, each in a network of its own.
-    fn linked(links: Links, more: &str) -> Self {
-        let at = |port| (1..=3).map(move |id| format!("{}:{port}", Links::host(id)));
-        let mut cluster = Self::at(at(9092).collect(), at(9192).collect(), more);
-        cluster.links = Some(links);
-        cluster
+    fn linked(network: Network, more: &str) -> Self {
+        Self::at(Addresses::in_network(network), more)
     }
 
-    fn at(kafka: Vec<String>, internal: Vec<String>, more: &str) -> Self {
+    fn at(addresses: Addresses, more: &str) -> Self {
         let dir = data_dir();
-        let secret = dir.path().join("secret");
+        let (secret, file) = (dir.path().join("secret"), dir.path().join("chronik.toml"));
         write_secret(&secret, "of a test, and long enough");
-        let text = settings(&voters(&internal), secret.to_str().unwrap()) + more;
-        std::fs::write(dir.path().join("chronik.toml"), text).unwrap();
-        Self {
-            dir,
-            kafka,
-            internal,
-            _reserved: Vec::new(),
-            links: None,
-            environment: BTreeMap::new(),
-            nodes: BTreeMap::new(),
-            logs: Vec::new(),
-        }
+        let text = settings(&addresses.voters(), secret.to_str().unwrap()) + more;
+        std::fs::write(&file, text).unwrap();
+        let nodes = chronik_testkit::Cluster::new(addresses, |id| {
+            let mut launcher = Launcher::new(BINARY, dir.path().join(format!("node-{id}")));
+            launcher.args(["--config", file.to_str().unwrap()]);
+            launcher.args(["--node-id", &id.to_string()]);
+            launcher
+        });
+        Self { nodes, dir }
     }
 
     fn start_all(&mut self) {
-        for id in 1..=3 {
-            self.launch(id);
-        }
-        for node in self.nodes.values_mut() {
-            node.until_ready();
-        }
+        self.nodes.start_all().unwrap();
     }
 
     fn launch(&mut self, id: usize) {
-        let (address, data) = (self.address(id), self.data_dir(id));
-        let node = self.process(id, &address, &data, &[]);
-        self.logs.push((id, Log::clone(&node.log)));
-        self.nodes.insert(id, node);
+        self.nodes.spawn(id).unwrap();
     }
 
     /// A process that says that it is this node.
     fn process(&self, id: usize, address: &str, data: &Path, more: &[&str]) -> Node {
-        let file = self.dir.path().join("chronik.toml");
-        let number = id.to_string();
-        let arguments = ["--config", file.to_str().unwrap(), "--node-id", &number];
-        let arguments = [&arguments, more].concat();
-        let environment = self.environment.get(&id).cloned().unwrap_or_default();
-        let spawn = || Node::spawn_with(&environment, address, data, &arguments);
-        match &self.links {
-            Some(links) => links.within(id, spawn),
-            None => spawn(),
-        }
+        let mut launcher = self.nodes.launcher(id).clone();
+        launcher.listen(address).data_dir(data).args(more);
+        Node(self.nodes.spawn_unmanaged(id, &launcher).unwrap())
     }
 
     /// Starts a node again and waits until it serves.
+    #[track_caller]
     fn restart(&mut self, id: usize) {
-        self.launch(id);
-        self.node(id).until_ready();
+        self.nodes.start(id).unwrap();
     }
 
     fn kill(&mut self, id: usize) {
-        self.nodes.remove(&id).unwrap().kill();
+        self.take(id).kill();
     }
 
-    fn node(&mut self, id: usize) -> &mut Node {
-        self.nodes.get_mut(&id).unwrap()
+    /// Removes a running node from the cluster.
+    fn take(&mut self, id: usize) -> Node {
+        Node(self.nodes.take(id).unwrap())
+    }
+
+    fn node(&self, id: usize) -> Node<&chronik_testkit::Node> {
+        Node(self.nodes.node(id).unwrap())
+    }
+
+    /// Waits until a node that was launched serves.
+    #[track_caller]
+    fn until_ready(&mut self, id: usize) {
+        self.nodes.node_mut(id).unwrap().wait_ready().unwrap();
     }
 
     fn data_dir(&self, id: usize) -> PathBuf {
@@ -163,11 +148,11 @@ impl Cluster {
 
     /// Where clients reach a node, running or not.
     fn address(&self, id: usize) -> String {
-        self.kafka[id - 1].clone()
+        self.kafka_of(id).to_owned()
     }
 
-    fn links(&self) -> &Links {
-        self.links.as_ref().unwrap()
+    fn links(&self) -> &Network {
+        self.network.as_ref().unwrap()
     }
 
     /// The other two nodes.

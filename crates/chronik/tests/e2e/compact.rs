@@ -153,15 +153,6 @@ fn assert_is_compaction(found: &Records, written: &Written) {
     }
 }
 
-fn metric(node: &Node, name: &str) -> u64 {
-    let page = node.get("/metrics");
-    let line = page.lines().find_map(|line| line.strip_prefix(name));
-    line.unwrap_or_else(|| panic!("no {name} in {page}"))
-        .trim()
-        .parse()
-        .unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
     let test = async {
@@ -180,9 +171,9 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
         let found = read(&connection).await;
         assert!(found.len() < written.records.len(), "{} stay", found.len());
         assert_is_compaction(&found, &written);
-        assert!(metric(&node, "chronik_cleaner_runs ") > 0);
-        assert!(metric(&node, "chronik_cleaner_records_dropped ") > 0);
-        assert_eq!(metric(&node, "chronik_cleaner_uncleanable_partitions "), 0);
+        assert!(node.metric("chronik_cleaner_runs") > 0.0);
+        assert!(node.metric("chronik_cleaner_records_dropped") > 0.0);
+        assert_eq!(node.metric("chronik_cleaner_uncleanable_partitions"), 0.0);
         let client = Client::connect(std::slice::from_ref(&node.kafka));
         let client = client.await.unwrap();
         client.topic(TOPIC, IfMissing::Fail).await.unwrap();
@@ -230,11 +221,7 @@ async fn a_compaction_that_is_killed_loses_no_key() {
             connection = Connection::connect(&node.kafka).await.unwrap();
             assert_is_compaction(&read(&connection).await, &written);
         }
-        let page = node.get("/metrics");
-        assert!(
-            page.contains("chronik_cleaner_uncleanable_partitions 0"),
-            "{page}"
-        );
+        assert_eq!(node.metric("chronik_cleaner_uncleanable_partitions"), 0.0);
     };
     let minutes = Duration::from_secs(120);
     tokio::time::timeout(minutes, test).await.expect("in time");

@@ -379,11 +379,7 @@ async fn a_record_that_cannot_be_read_is_passed_over_and_counted() {
     let node = start(&dir);
     let connection = connect(&node).await;
     assert_eq!(committed(&connection, "a", "t").await, 21);
-    let metrics = node.get("/metrics");
-    assert!(
-        metrics.contains("chronik_group_records_unreadable 8\n"),
-        "{metrics}"
-    );
+    assert_eq!(node.metric("chronik_group_records_unreadable"), 8.0);
 }
 
 #[tokio::test]
@@ -461,15 +457,11 @@ async fn ten_thousand_members_that_come_and_go_leave_nothing_behind() {
     }
     let grown = node.vm_hwm_kib() - before;
     assert!(grown < 16 << 10, "{grown} KiB for members that are gone");
-    let metrics = node.get("/metrics");
-    let members = metrics.split("\nchronik_group_members{group=").skip(1);
-    let told: Vec<_> = members.filter_map(|line| line.lines().next()).collect();
-    let are_empty = told.iter().all(|line| line.ends_with(" 0"));
-    assert!(told.len() == 2 && are_empty, "{told:?}");
-    assert!(
-        metrics.contains("chronik_group_held_bytes 0\n"),
-        "{metrics}"
-    );
+    let metrics = node.metrics();
+    let members = metrics.select("chronik_group_members");
+    let are_empty = members.iter().all(|sample| sample.value == 0.0);
+    assert!(members.len() == 2 && are_empty, "{members:?}");
+    assert_eq!(node.metric("chronik_group_held_bytes"), 0.0);
     // Only a group without members can be.
     let delete = m::DeleteGroupsRequest {
         groups_names: vec!["crowd".into()],

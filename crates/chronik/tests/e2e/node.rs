@@ -1,29 +1,18 @@
-//! A `chronik start` of a test's own: ports the system chose, readiness by its log line, killed
-//! when dropped.
+//! The test kit's node, with the binary under test and with errors as panics.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::borrow::Borrow;
+use std::ops::Deref;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::process::{Child, Command};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use tokio::net::TcpSocket;
+use chronik_testkit::{Launcher, Metrics, Node as Process, Signal};
+pub(crate) use chronik_testkit::{Log, Reserved, field};
 
-/// How long a start may take on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_chronik");
 
-pub(crate) struct Node {
-    child: Child,
-    pub(crate) kafka: String,
-    pub(crate) http: String,
-    lines: mpsc::Receiver<String>,
-    pub(crate) log: Log,
-}
-
-/// All lines that a process has logged so far, kept after its end.
-pub(crate) type Log = Arc<Mutex<Vec<String>>>;
+/// Owns a node, or borrows one from its cluster.
+pub(crate) struct Node<P = Process>(pub(crate) P);
 
 impl Node {
     pub(crate) fn start(data_dir: &Path) -> Self {
@@ -41,87 +30,48 @@ impl Node {
         node
     }
 
-    /// Starts a process and waits for nothing.
+    /// Starts a process and returns at once.
     pub(crate) fn spawn(listen: &str, data_dir: &Path, extra: &[&str]) -> Self {
-        Self::spawn_with(&[], listen, data_dir, extra)
+        let mut launcher = Launcher::new(BINARY, data_dir);
+        Self(launcher.listen(listen).args(extra).spawn().unwrap())
     }
 
-    /// The same, with these variables in its environment.
-    pub(crate) fn spawn_with(
-        environment: &[(&str, String)],
-        listen: &str,
-        data_dir: &Path,
-        extra: &[&str],
-    ) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_chronik"))
-            .args(["start", "--listen", listen])
-            .args(["--http", "127.0.0.1:0", "--data-dir"])
-            .arg(data_dir)
-            .args(extra)
-            .envs(environment.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let stderr = BufReader::new(child.stderr.take().unwrap());
-        let (sender, lines) = mpsc::channel();
-        let log = Log::default();
-        let kept = Arc::clone(&log);
-        std::thread::spawn(move || {
-            for line in stderr.lines().map_while(Result::ok) {
-                kept.lock().unwrap().push(line.clone());
-                let _ = sender.send(line);
-            }
-        });
-        Self {
-            child,
-            kafka: String::new(),
-            http: String::new(),
-            lines,
-            log,
-        }
+    pub(crate) fn is_alive(&mut self) -> bool {
+        self.0.is_alive()
     }
 
-    /// Waits until it serves, and learns its addresses.
+    /// Sends SIGKILL and waits for the exit.
+    pub(crate) fn kill(self) {
+        self.0.kill().unwrap();
+    }
+
+    /// Sends SIGTERM; returns the exit code.
+    pub(crate) fn terminate(self) -> Option<i32> {
+        self.signal(Signal::TERM);
+        self.ended()
+    }
+
+    /// Waits for the exit; returns the exit code.
+    pub(crate) fn ended(mut self) -> Option<i32> {
+        self.0.wait_exit().unwrap().code()
+    }
+
+    #[track_caller]
     pub(crate) fn until_ready(&mut self) {
-        let mut seen = Vec::new();
-        loop {
-            let line = self
-                .next_line()
-                .unwrap_or_else(|| panic!("no ready line in {seen:#?}"));
-            if let Some(address) = field(&line, "kafka=") {
-                self.kafka = address;
-            }
-            if let Some(address) = field(&line, "http=") {
-                self.http = address;
-            }
-            if line.contains("event=\"ready\"") {
-                return;
-            }
-            seen.push(line);
-        }
+        self.0.wait_ready().unwrap();
     }
+}
 
-    fn next_line(&self) -> Option<String> {
-        self.lines.recv_timeout(DEADLINE).ok()
-    }
-
+impl<P: Borrow<Process>> Node<P> {
     /// Waits for a line of the log that contains `text`.
+    #[track_caller]
     pub(crate) fn wait_for_line(&self, text: &str) -> String {
-        loop {
-            let line = self
-                .next_line()
-                .unwrap_or_else(|| panic!("no line with {text:?}"));
-            if line.contains(text) {
-                return line;
-            }
-        }
+        self.deref().wait_for_line(text).unwrap()
     }
 
-    /// Runs a command of `chronik` against it; its exit code and what it printed.
+    /// Runs a command of `chronik` against the node; returns its exit code and output.
     pub(crate) fn command(&self, args: &[&str]) -> (Option<i32>, String) {
-        let output = Command::new(env!("CARGO_BIN_EXE_chronik"))
+        let output = Command::new(BINARY)
             .args(args)
             .args(["--bootstrap", &self.kafka])
             .output()
@@ -130,11 +80,7 @@ impl Node {
         (output.status.code(), String::from_utf8(text).unwrap())
     }
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The most memory the process ever had, in KiB.
+    /// The peak resident memory of the process, in KiB.
     pub(crate) fn vm_hwm_kib(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let mut lines = status.lines();
@@ -142,100 +88,49 @@ impl Node {
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 
-    /// A page of the node's HTTP listener, with its head.
+    /// A response of the node's HTTP listener, with status line and headers.
+    #[track_caller]
     pub(crate) fn get(&self, path: &str) -> String {
-        get(&self.http, path)
+        self.deref().get(path).unwrap().text
     }
 
-    /// Whether the process is still there.
-    pub(crate) fn is_alive(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_none()
+    #[track_caller]
+    pub(crate) fn metrics(&self) -> Metrics {
+        self.deref().metrics().unwrap()
     }
 
-    /// SIGKILL, and gone when this returns.
-    pub(crate) fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+    /// The value of the one series that matches a selector.
+    #[track_caller]
+    pub(crate) fn metric(&self, selector: &str) -> f64 {
+        let metrics = self.metrics();
+        let Some(value) = metrics.value(selector) else {
+            panic!("not exactly one {selector} in {metrics}");
+        };
+        value
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.deref().signal(signal).unwrap();
     }
 
-    /// Waits until no thread of a process runs any more that was sent SIGSTOP.
+    /// After SIGSTOP: waits until all threads are stopped.
     pub(crate) fn until_still(&self) {
-        let pid = Pid::from_child(&self.child);
-        let seen = waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-        assert!(
-            seen.is_some_and(|(_, status)| status.stopped()),
-            "the node ended instead"
-        );
-    }
-
-    /// SIGTERM; the exit code.
-    pub(crate) fn terminate(self) -> Option<i32> {
-        self.signal(Signal::TERM);
-        self.ended()
-    }
-
-    /// Waits for the end of the process; the exit code.
-    pub(crate) fn ended(mut self) -> Option<i32> {
-        ended(&mut self.child)
+        self.wait_paused().unwrap();
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+impl<P: Borrow<Process>> Deref for Node<P> {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        self.0.borrow()
     }
 }
 
-/// Waits for the end of a process; the exit code.
+/// Waits for the exit of any child process; returns the exit code.
 pub(crate) fn ended(child: &mut Child) -> Option<i32> {
-    let deadline = Instant::now() + DEADLINE;
-    while Instant::now() < deadline {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status.code();
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    panic!("the process did not end");
-}
-
-/// An address that stays ours while nobody listens there: for nodes that come back.
-pub(crate) struct Reserved {
-    pub(crate) address: SocketAddr,
-    _holder: TcpSocket,
-}
-
-impl Reserved {
-    pub(crate) fn new() -> Self {
-        let holder = TcpSocket::new_v4().unwrap();
-        holder.set_reuseaddr(true).unwrap();
-        holder.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        Self {
-            address: holder.local_addr().unwrap(),
-            _holder: holder,
-        }
-    }
-}
-
-/// A page of an HTTP listener, with its head.
-pub(crate) fn get(http: &str, path: &str) -> String {
-    let mut socket = std::net::TcpStream::connect(http).unwrap();
-    let close = "Host: x\r\nConnection: close\r\n\r\n";
-    write!(socket, "GET {path} HTTP/1.1\r\n{close}").unwrap();
-    let mut text = String::new();
-    socket.read_to_string(&mut text).unwrap();
-    text
-}
-
-/// The value after `key` in a log line, without quotes.
-pub(crate) fn field(line: &str, key: &str) -> Option<String> {
-    let start = line.find(key)? + key.len();
-    let value = line[start..].split_whitespace().next()?;
-    Some(value.trim_matches('"').to_owned())
+    let status = chronik_testkit::process::wait(child, Duration::from_secs(60));
+    status.unwrap().code()
 }
 
 /// A directory on a real disk, gone with the test.

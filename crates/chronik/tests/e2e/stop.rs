@@ -69,8 +69,8 @@ fn files_are_private_and_health_is_told() {
         ready.starts_with("HTTP/1.1 200") && ready.contains("ready"),
         "{ready}"
     );
-    let metrics = node.get("/metrics");
-    assert!(metrics.contains("chronik_journal_windows"), "{metrics}");
+    let metrics = node.metrics();
+    assert!(metrics.has("chronik_journal_windows"), "{metrics}");
     assert_eq!(node.terminate(), Some(0));
 }
 
@@ -104,8 +104,7 @@ async fn errors_in_answers_are_counted_by_api_and_name() {
     };
     let response = connection.call(&request, 9).await.unwrap();
     assert_eq!(response.topics[0].error_code, 3);
-    let metrics = node.get("/metrics");
-    let line =
-        "chronik_request_errors_total{api=\"Metadata\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"} 1";
-    assert!(metrics.contains(line), "{metrics}");
+    let errors =
+        r#"chronik_request_errors_total{api="Metadata",error="UNKNOWN_TOPIC_OR_PARTITION"}"#;
+    assert_eq!(node.metric(errors), 1.0);
 }

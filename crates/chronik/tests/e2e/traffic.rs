@@ -8,19 +8,13 @@ use crate::wire::{batch, create_topic, produce, read_all};
 
 /// Records and bytes that were written to the topic `t`, bytes that were read of it, and its size.
 fn told(node: &Node) -> [usize; 4] {
-    let page = node.get("/metrics");
     [
         "produced_records_total",
         "produced_bytes_total",
         "fetched_bytes_total",
         "size_bytes",
     ]
-    .map(|name| {
-        let series = format!("chronik_topic_{name}{{topic=\"t\"}} ");
-        let value = page.lines().find_map(|line| line.strip_prefix(&series));
-        let value = value.unwrap_or_else(|| panic!("no {series}in {page}"));
-        value.parse().unwrap()
-    })
+    .map(|name| node.metric(&format!("chronik_topic_{name}{{topic=\"t\"}}")) as usize)
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 //! Each round has two runs that begin at the leader, and one that does not, in between: how much the
 //! two differ is what the machine does by itself.
 
+use chronik_testkit::stats::median;
 use serde::Deserialize;
 
 use super::another_than;
@@ -106,9 +107,9 @@ impl Ratios {
             ratios.sort_by(f64::total_cmp);
             ratios
         };
-        let (same, other) = (ratios(|r| r.leader[1]), ratios(|r| r.other));
+        let (same, mut other) = (ratios(|r| r.leader[1]), ratios(|r| r.other));
         Self {
-            middle: other[other.len() / 2],
+            middle: median(&mut other),
             lowest: same[0],
             highest: same[same.len() - 1],
         }

@@ -5,6 +5,7 @@
 //! full before each run: the first touch of free memory costs more than the rest of a produce. What
 //! was written is read back before its figure counts.
 
+use chronik_testkit::stats::median;
 use serde::Deserialize;
 
 use crate::cluster::{Cluster, System};
@@ -56,12 +57,10 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         .iter()
         .zip(&kafka)
         .map(|(a, b)| a.cpu_per_gb / b.cpu_per_gb);
-    let shares = sorted(shares);
-    let share = shares[shares.len() / 2];
-    let middle = |runs: &[Cost], of: fn(&Cost) -> f64| {
-        let values = sorted(runs.iter().map(of));
-        values[values.len() / 2]
-    };
+    let mut shares: Vec<f64> = shares.collect();
+    let share = median(&mut shares);
+    let middle =
+        |runs: &[Cost], of: fn(&Cost) -> f64| median(&mut runs.iter().map(of).collect::<Vec<_>>());
     outcome.judge(
         format!(
             "CPU of three nodes per GB of produce with acks=all, median of {pairs} pairs after {warmup} records of warm-up each"
@@ -86,12 +85,6 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ),
     );
     Ok(outcome)
-}
-
-fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use chronik_verify::Workload;
+
 use super::note;
 use crate::cluster::Cluster;
 use crate::judge::{Judgement, judge};
 use crate::librdkafka::{Librdkafka, Sender};
 use crate::parts::millis;
-use crate::recorder::Recorder;
 use crate::setup::progress;
 use crate::{Failure, Setup};
 
@@ -89,15 +90,15 @@ impl Fault {
         }
         cluster.whole().await?;
         let heard = sender.finish().await?;
-        let recorder = std::sync::Arc::new(Recorder::new(topic, PARTITIONS));
-        note(&recorder, 1, partition, &heard);
+        let workload = Workload::new(topic, PARTITIONS);
+        note(&workload, 1, partition, &heard);
         let gap = heard.gap(failed, over);
         let name = format!("{}-{topic}", cluster.name());
         progress(format_args!("{name}: {}", millis(gap)));
         let keep = setup.work.join(format!("{name}-history.jsonl"));
         Ok(Failed {
             gap,
-            judgement: judge(&cluster.bootstrap(), &recorder, &keep).await?,
+            judgement: judge(&cluster.bootstrap(), &workload, &keep).await?,
         })
     }
 }

@@ -118,8 +118,6 @@ async fn twenty_thousand_mutated_requests_leave_the_node_serving_within_its_memo
     }
     assert!(node.is_alive());
     assert_serves(&node.kafka).await;
-    let metrics = node.get("/metrics");
-    let panicked = "chronik_connections_panicked_total 0";
-    assert!(metrics.contains(panicked), "{metrics}");
+    assert_eq!(node.metric("chronik_connections_panicked_total"), 0.0);
     assert_bounded(&node, BUDGET);
 }

@@ -47,7 +47,7 @@ fn without_an_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
 fn a_flag_counts_before_the_environment_and_that_before_a_nodes_file() {
     let data = data_dir();
     let node = Node::start(data.path());
-    let reserved = Reserved::new();
+    let reserved = Reserved::new().unwrap();
     let nowhere = reserved.address.to_string();
     let dir = data_dir();
     // The secret is not for everybody who may ask.

@@ -20,7 +20,7 @@ impl Cluster {
     /// The events of lines that `is_meant` accepts.
     fn logged(&self, is_meant: impl Fn(&str) -> bool) -> Told {
         let mut told = Told::new();
-        for (id, log) in &self.logs {
+        for (id, log) in &self.nodes.logs {
             for line in log.lock().unwrap().iter().filter(|line| is_meant(line)) {
                 if let Some(event) = event(line) {
                     told.entry(event.to_owned()).or_default().insert(*id);
@@ -70,7 +70,7 @@ impl Cluster {
             let has_it = |(of, log): &(usize, crate::node::Log)| {
                 *of == id && log.lock().unwrap().iter().any(|line| line.contains(text))
             };
-            while !self.logs.iter().any(has_it) {
+            while !self.nodes.logs.iter().any(has_it) {
                 pause().await;
             }
         };
@@ -80,7 +80,7 @@ impl Cluster {
     /// For the message of a failed test.
     fn bad_lines(&self) -> String {
         let mut text = String::new();
-        for (id, log) in &self.logs {
+        for (id, log) in &self.nodes.logs {
             let log = log.lock().unwrap();
             for line in log.iter().filter(|line| level(line) != Some("INFO")) {
                 text += &format!("node {id}: {line}\n");

@@ -86,7 +86,7 @@ async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
         return skip("a node that is forgotten", why);
     };
     let cluster = Cluster::start();
-    let (dir, internal) = (data_dir(), Reserved::new());
+    let (dir, internal) = (data_dir(), Reserved::new().unwrap());
     let joined = join(&cluster, dir.path(), &internal);
     assert_eq!(joined.terminate(), Some(0));
 
@@ -106,7 +106,7 @@ async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_forgotten_while_it_runs_ends_and_does_not_come_back() {
     let cluster = Cluster::start();
-    let (dir, internal) = (data_dir(), Reserved::new());
+    let (dir, internal) = (data_dir(), Reserved::new().unwrap());
     let joined = join(&cluster, dir.path(), &internal);
     until_registered(&cluster, &[1, 2, 3, 4]).await;
     let request = m::UnregisterBrokerRequest { broker_id: 4 };

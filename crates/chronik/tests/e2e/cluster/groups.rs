@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::sync::Arc;
 
 use chronik_client::{ConnectionOptions, GroupOffsets};
 use chronik_protocol::{Codec, generated as m};
 use chronik_types::{Offset, PartitionId};
+use chronik_verify::group::{Group, Member};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::members::{Group, Member};
 use super::status::chronik;
+use super::workload::new_commits;
 use super::{Cluster, Told, in_time, pause, topic};
 use crate::wire::{batch, produce_request};
 
@@ -22,24 +22,24 @@ async fn lag_is_told(cluster: &Cluster, asked: usize) -> usize {
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
     let coordinator = (1..=3).find(|id| cluster.address(*id) == coordinator);
     let coordinator = coordinator.unwrap();
-    let node = &cluster.nodes[&coordinator];
+    let node = cluster.node(coordinator);
 
     // A replica hears of a commit a moment after its leader.
-    let line = |partition: i32| {
+    let series = |partition: i32| {
         let labels = format!("group=\"idle\",topic=\"read\",partition=\"{partition}\"");
-        format!("chronik_group_lag{{{labels}}} 1\n")
+        format!("chronik_group_lag{{{labels}}}")
     };
     let told = async {
         loop {
-            let metrics = node.get("/metrics");
-            if (0..3).all(|partition| metrics.contains(&line(partition))) {
+            let metrics = node.metrics();
+            if (0..3).all(|partition| metrics.value(&series(partition)) == Some(1.0)) {
                 break metrics;
             }
             pause().await;
         }
     };
     let metrics = in_time("a lag of 1 on each partition", told).await;
-    assert!(metrics.contains("\nchronik_group_lag_left_out 0\n"));
+    assert_eq!(metrics.value("chronik_group_lag_left_out"), Some(0.0));
     let page = node.get("/groups/idle");
     let page: Value = serde_json::from_str(page.split("\r\n\r\n").nth(1).unwrap()).unwrap();
     let offsets = page["groups"][0]["offsets"].as_array().unwrap();
@@ -71,9 +71,8 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
     let coordinator = lag_is_told(&cluster, 1).await;
     // What nodes copy from each other nobody has consumed.
     for id in 1..=3 {
-        let metrics = cluster.node(id).get("/metrics");
-        let fetched = "\nchronik_topic_fetched_bytes_total{topic=\"read\"} 0\n";
-        assert!(metrics.contains(fetched), "{metrics}");
+        let fetched = "chronik_topic_fetched_bytes_total{topic=\"read\"}";
+        assert_eq!(cluster.node(id).metric(fetched), 0.0);
     }
 
     // What it led is led by others now.
@@ -85,7 +84,7 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alone() {
     // Who stands still is to go on as their leader.
-    let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
+    let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
     let whole = |told: &Told| told.in_sync(3);
@@ -131,15 +130,10 @@ async fn the_events_of_a_group_are_told_through_any_node() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("shared", 1)).await.unwrap();
-    let group = Arc::new(Group {
-        name: "one",
-        topic: "shared",
-        partitions: 1,
-        committed: Default::default(),
-    });
+    let group = Group::new("one", "shared", 1);
     let addresses = (1..=3).map(|id| cluster.address(id)).collect();
     let member = Member::start(&group, addresses, ConnectionOptions::default());
-    group.goes_on().await;
+    new_commits(&group).await;
     for id in 1..=3 {
         let output = Command::new(env!("CARGO_BIN_EXE_chronik"))
             .args(["group", "describe", "one", "--events", "--json"])
@@ -151,7 +145,7 @@ async fn the_events_of_a_group_are_told_through_any_node() {
         let events = described["events"].to_string();
         assert!(events.contains(" joined"), "through {id}: {described}");
     }
-    member.leave().await;
+    member.leave().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,7 +169,7 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_copies_it_anew() {
     let damaged = usize::try_from(preferred).unwrap();
 
     // What is damaged is the last commit: without it, an older one would count.
-    let stopped = cluster.nodes.remove(&damaged).unwrap().terminate();
+    let stopped = cluster.take(damaged).terminate();
     assert_eq!(stopped, Some(0));
     let log = format!("{OFFSETS_TOPIC}-{OF_A}/{:020}.log", 0);
     let log = cluster.data_dir(damaged).join(log);

@@ -123,7 +123,7 @@ async fn replicas_that_groups_get_when_a_lone_node_is_joined_are_listed_until_th
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, SMALL).unwrap();
     let file = file.to_str().unwrap();
-    let [first, second] = [Reserved::new(), Reserved::new()];
+    let [first, second] = [Reserved::new().unwrap(), Reserved::new().unwrap()];
     let gate = Gate::before(first.address).await;
     let start = |id: &str, listen: &Reserved, how: &str| {
         let listen = listen.address.to_string();

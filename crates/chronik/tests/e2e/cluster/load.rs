@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use chronik_client::{Client, ClientOptions, ConnectionOptions};
 use chronik_protocol::BatchHeader;
+use chronik_verify::Workload;
+use chronik_verify::group::{Group, Member};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::history::{self, Recorder};
-use super::members::{Group, Member};
-use super::status::{said, status};
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, DEADLINE, Told, in_time, pause, topic, workload};
+use crate::node::BINARY;
 
 /// Three partitions, each led by another node.
 pub(super) const TOPIC: &str = "load";
@@ -23,7 +23,7 @@ const PARTITIONS: i32 = 3;
 
 /// See the module's documentation.
 pub(super) struct Load {
-    recorder: Arc<Recorder>,
+    workload: Workload,
     stop: watch::Sender<bool>,
     writer: JoinHandle<()>,
     group: Arc<Group>,
@@ -40,22 +40,12 @@ impl Load {
             .unwrap();
         let whole = |told: &Told| told.in_sync(3);
         cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
-        let recorder = Recorder::new();
+        let workload = Workload::new(TOPIC, PARTITIONS);
         let stop = watch::Sender::new(false);
-        let writer = history::write(
-            client,
-            Arc::clone(&recorder),
-            (TOPIC, PARTITIONS),
-            stop.subscribe(),
-        );
-        let group = Arc::new(Group {
-            name: "readers",
-            topic: TOPIC,
-            partitions: 3,
-            committed: Default::default(),
-        });
+        let writer = workload::write(client, workload.clone(), stop.subscribe());
+        let group = Group::new("readers", TOPIC, 3);
         let load = Self {
-            recorder,
+            workload,
             stop,
             writer: tokio::spawn(writer),
             member: Member::start(&group, cluster.kafka.clone(), hasty()),
@@ -67,13 +57,13 @@ impl Load {
 
     /// Waits until every partition has taken further records and offsets.
     pub(super) async fn goes_on(&self) {
-        self.recorder.goes_on(PARTITIONS).await;
-        self.group.goes_on().await;
+        workload::new_records(&self.workload).await;
+        workload::new_commits(&self.group).await;
     }
 
     /// Waits for so many further records, in whatever partitions.
     pub(super) async fn progress(&self, records: usize) {
-        self.recorder.progress(records).await;
+        workload::progress(&self.workload, records).await;
     }
 
     /// Ends, and checks what the module promises.
@@ -82,12 +72,13 @@ impl Load {
         let written = in_time("every record's result", self.writer).await;
         written.unwrap();
         cluster.assert_healthy();
-        in_time("a member that leaves", self.member.leave()).await;
+        in_time("a member that leaves", self.member.leave())
+            .await
+            .unwrap();
         let client = client(cluster).await;
-        self.group.assert_kept(&client).await;
-        history::read(client, &self.recorder, 2, (TOPIC, PARTITIONS)).await;
-        let anomalies = chronik_verify::check(&self.recorder.finish());
-        assert!(anomalies.is_empty(), "{anomalies:#?}");
+        self.group.check_offsets(&client).await.unwrap();
+        workload::read(client, &self.workload, 2).await;
+        workload::assert_no_anomalies(&self.workload);
         let told = cluster.told(1, &[TOPIC, "__consumer_offsets"]).await;
         assert!(told.partitions.len() > PARTITIONS as usize, "{told:?}");
         for (topic, partition) in told.partitions.keys() {
@@ -144,8 +135,7 @@ async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) 
 impl Cluster {
     /// `chronik cluster status` says that all is well, or comes to say so.
     pub(super) fn assert_healthy(&self) {
-        let output = status(&self.kafka.join(","), &["--wait-healthy", "60s"]);
-        let (out, error) = (said(&output.stdout), said(&output.stderr));
-        assert!(output.status.success(), "{out}{error}");
+        let healthy = self.nodes.wait_healthy(BINARY.as_ref(), DEADLINE);
+        healthy.unwrap();
     }
 }

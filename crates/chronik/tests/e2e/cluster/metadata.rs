@@ -24,7 +24,7 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
         cluster.kill(comes);
         cluster.launch(comes);
         cluster.kill(controller);
-        cluster.node(comes).until_ready();
+        cluster.until_ready(comes);
         cluster.restart(controller);
         let told = cluster.until_all_tell(&[1, 2, 3], &[], knows_all).await;
         for (id, address) in &told.brokers {
@@ -33,7 +33,7 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
     }
     // Each life of a broker is one entry of the metadata log, however often it was tried.
     let mut lives = BTreeSet::new();
-    for (id, log) in &cluster.logs {
+    for (id, log) in &cluster.nodes.logs {
         let log = log.lock().unwrap();
         let registered = log
             .iter()
@@ -49,7 +49,7 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
 
 /// What the running process of a node has traced: steps with the entry's index, where they have one.
 fn traced(cluster: &Cluster, id: usize) -> Vec<(Option<u64>, String)> {
-    let log = cluster.logs.iter().rfind(|(of, _)| *of == id);
+    let log = cluster.nodes.logs.iter().rfind(|(of, _)| *of == id);
     let log = log.unwrap().1.lock().unwrap();
     let field = |line: &str, name: &str| {
         let value = line.split_once(name)?.1.split_whitespace().next()?;
@@ -160,7 +160,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
 async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
     const TOPICS: usize = 30;
     const RECORDS: usize = 30;
-    let mut cluster = Cluster::start_with(SMALL);
+    let cluster = Cluster::start_with(SMALL);
     for at in 0..TOPICS {
         let name = &format!("new-{at}");
         let client = cluster.client(at % 3 + 1).await;
@@ -185,17 +185,14 @@ async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
     }
     // A node that does not lead refuses, and the client would try again: nothing was passed on, and
     // nothing was sent twice.
-    let metrics: Vec<_> = (1..=3).map(|id| cluster.node(id).get("/metrics")).collect();
-    let refused = "chronik_request_errors_total{api=\"Produce\"";
+    let metrics: Vec<_> = (1..=3).map(|id| cluster.node(id).metrics()).collect();
+    let refused = "chronik_request_errors_total{api=\"Produce\"}";
     assert!(
-        metrics.iter().all(|page| !page.contains(refused)),
+        metrics.iter().all(|page| !page.has(refused)),
         "{metrics:#?}"
     );
     let served = "chronik_requests_total{api=\"Produce\"}";
-    assert!(
-        metrics.iter().any(|page| page.contains(served)),
-        "{metrics:#?}"
-    );
+    assert!(metrics.iter().any(|page| page.has(served)), "{metrics:#?}");
 }
 
 async fn fetch_in(connection: &Connection, epoch: i32) -> ErrorCode {

@@ -8,12 +8,12 @@ use chronik_protocol::generated::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use chronik_types::ErrorCode;
+use chronik_verify::Workload;
 use rustix::process::Signal;
 use tokio::sync::watch;
 
 use super::deletions::create;
-use super::history::{self, Recorder};
-use super::{Cluster, Told, in_time};
+use super::{Cluster, Told, in_time, workload};
 
 const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 2;
@@ -71,14 +71,10 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
     create(&cluster.connect(1).await, TOPIC, [[1, 2], [2, 1]]).await;
     let whole = |told: &Told| told.in_sync(2);
     cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
-    let (recorder, stop) = (Recorder::new(), watch::Sender::new(false));
-    let writer = tokio::spawn(history::write(
-        cluster.client(1).await,
-        recorder.clone(),
-        (TOPIC, PARTITIONS),
-        stop.subscribe(),
-    ));
-    recorder.goes_on(PARTITIONS).await;
+    let (load, stop) = (Workload::new(TOPIC, PARTITIONS), watch::Sender::new(false));
+    let client = cluster.client(1).await;
+    let writer = tokio::spawn(workload::write(client, load.clone(), stop.subscribe()));
+    workload::new_records(&load).await;
 
     let asked = cluster.connect(3).await;
     reassign(&asked, &[Some(vec![2, 3]), Some(vec![3, 2])]).await;
@@ -91,7 +87,7 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
         .until_all_tell(&[1, 2, 3], &[TOPIC], has_moved)
         .await;
     assert_eq!(ongoing(&asked).await, []);
-    recorder.goes_on(PARTITIONS).await;
+    workload::new_records(&load).await;
     stop.send_replace(true);
     in_time("every record's result", writer).await.unwrap();
     cluster.assert_healthy();
@@ -105,15 +101,14 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
     cluster.until_told(1, "event=\"replica_deleted\"").await;
     cluster.kill(1);
     let client = cluster.client(2).await;
-    history::read(client, &recorder, 2, (TOPIC, PARTITIONS)).await;
-    let anomalies = chronik_verify::check(&recorder.finish());
-    assert!(anomalies.is_empty(), "{anomalies:#?}");
+    workload::read(client, &load, 2).await;
+    workload::assert_no_anomalies(&load);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_to_a_node_that_stands_still_is_listed_and_can_be_taken_back() {
     // Who stands still is to stay in the cluster.
-    let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
+    let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;
     let [other, still] = cluster.others(controller);
     let connection = cluster.connect(controller).await;

@@ -48,7 +48,7 @@ fn the_commands_about_a_cluster_work_as_written() {
         assert!(script.contains(&text), "{port}");
         script = script.replace(&text, &format!("port-{}-", port - 9000));
     }
-    let reserved = ports.map(|_| Reserved::new());
+    let reserved = ports.map(|_| Reserved::new().unwrap());
     for (port, own) in ports.iter().zip(&reserved) {
         let own = own.address.port().to_string();
         script = script.replace(&format!("port-{}-", port - 9000), &own);

@@ -1,7 +1,6 @@
 //! The scenarios of `docs/scenarios.md` that need processes to be killed.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_client::{
@@ -10,11 +9,12 @@ use chronik_client::{
 };
 use chronik_protocol::generated as m;
 use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_verify::Workload;
+use chronik_verify::group::{Group, Member};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::history::{self, Recorder};
-use super::members::{Group, Member};
+use super::workload::{self, new_commits};
 use super::{Cluster, Told, in_time, pause, topic};
 use crate::node::{Node, data_dir, field};
 
@@ -270,21 +270,16 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start();
     let admin = cluster.client(1).await;
     admin.create_topic(&topic(TOPIC.0, TOPIC.1)).await.unwrap();
-    let recorder = Recorder::new();
+    let load = Workload::new(TOPIC.0, TOPIC.1);
     let stop = watch::Sender::new(false);
     // It knows one node, and is never started again.
-    let writer = history::write(
-        cluster.client(1).await,
-        Arc::clone(&recorder),
-        TOPIC,
-        stop.subscribe(),
-    );
+    let writer = workload::write(cluster.client(1).await, load.clone(), stop.subscribe());
     let writer = tokio::spawn(writer);
     for id in 1..=3 {
-        recorder.progress(200).await;
+        workload::progress(&load, 200).await;
         cluster.kill(id);
         // Longer than what was on its way when the node went.
-        recorder.progress(1000).await;
+        workload::progress(&load, 1000).await;
         cluster.restart(id);
         let whole = |told: &Told| told.brokers.len() == 3 && told.in_sync(3);
         cluster.until_all_tell(&[1, 2, 3], &[TOPIC.0], whole).await;
@@ -293,11 +288,10 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
     in_time("every record's result", writer).await.unwrap();
     for id in 1..=3 {
         let client = cluster.client(id as usize).await;
-        history::read(client, &recorder, 10 + id, TOPIC).await;
+        workload::read(client, &load, 10 + id).await;
     }
-    let anomalies = chronik_verify::check(&recorder.finish());
-    assert!(anomalies.is_empty(), "{anomalies:#?}");
-    let gap = recorder.gap();
+    workload::assert_no_anomalies(&load);
+    let gap = load.recorder.longest_gap();
     println!("longest time without an acknowledgement: {gap:?}");
     assert!(gap < Duration::from_secs(10), "{gap:?}");
 }
@@ -307,12 +301,7 @@ async fn s11_members_behind_different_nodes_are_one_group_and_outlive_its_coordi
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("shared", 6)).await.unwrap();
-    let group = Arc::new(Group {
-        name: "one",
-        topic: "shared",
-        partitions: 6,
-        committed: Default::default(),
-    });
+    let group = Group::new("one", "shared", 6);
     let addresses = |first: usize| {
         let order = (0..3).map(|more| (first + more - 1) % 3 + 1);
         order.map(|id| cluster.address(id)).collect::<Vec<_>>()
@@ -324,9 +313,9 @@ async fn s11_members_behind_different_nodes_are_one_group_and_outlive_its_coordi
 
     let coordinator = client.describe_group("one").await.unwrap().coordinator;
     let coordinator = (1..=3).find(|id| cluster.address(*id) == coordinator);
-    group.goes_on().await;
+    new_commits(&group).await;
     cluster.kill(coordinator.unwrap());
-    group.goes_on().await;
+    new_commits(&group).await;
     stable(&members).await;
     // Who took over had most of the log in its memory.
     let next = client.describe_group("one").await.unwrap().coordinator;
@@ -336,20 +325,23 @@ async fn s11_members_behind_different_nodes_are_one_group_and_outlive_its_coordi
     let known = field(&line, "known=").unwrap();
     assert!(known.parse::<u64>().unwrap() > 0, "{line}");
 
-    members.remove(0).leave().await;
+    members.remove(0).leave().await.unwrap();
     stable(&members).await;
-    group.goes_on().await;
+    new_commits(&group).await;
     for member in members {
-        member.leave().await;
+        member.leave().await.unwrap();
     }
-    group.assert_kept(&client).await;
+    group.check_offsets(&client).await.unwrap();
 }
 
 /// Waits until the members share all six partitions in one generation, each once.
 async fn stable(members: &[Member]) {
     let shared = async {
         loop {
-            let owned: Vec<_> = members.iter().map(|m| m.owned.borrow().clone()).collect();
+            let owned: Vec<_> = members
+                .iter()
+                .map(|m| m.assignment.borrow().clone())
+                .collect();
             let mut all: Vec<u8> = owned.iter().flat_map(|o| o.partitions.clone()).collect();
             all.sort_unstable();
             let is_one = owned.iter().all(|o| o.generation == owned[0].generation);

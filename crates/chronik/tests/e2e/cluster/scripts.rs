@@ -9,7 +9,7 @@ use crate::node::{Reserved, data_dir};
 
 /// Three ports, with what keeps them ours.
 fn ports() -> (Vec<Reserved>, String) {
-    let reserved: Vec<_> = (0..3).map(|_| Reserved::new()).collect();
+    let reserved: Vec<_> = (0..3).map(|_| Reserved::new().unwrap()).collect();
     let ports = reserved.iter().map(|r| r.address.port().to_string());
     let ports = ports.collect::<Vec<_>>().join(" ");
     (reserved, ports)

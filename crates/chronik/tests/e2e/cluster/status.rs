@@ -61,14 +61,13 @@ async fn a_lone_node_is_a_healthy_cluster() {
     assert_eq!(told["nodes"][0]["metadata_behind"], 0);
 
     assert!(node.get("/readyz").contains("\r\nready, metadata index "));
-    let metrics = node.get("/metrics");
-    for line in [
-        "chronik_metadata_behind 0",
-        "chronik_partitions_led 3",
-        "chronik_partitions_under_replicated 0",
-        "chronik_active_controller 1",
+    for (name, value) in [
+        ("chronik_metadata_behind", 0.0),
+        ("chronik_partitions_led", 3.0),
+        ("chronik_partitions_under_replicated", 0.0),
+        ("chronik_active_controller", 1.0),
     ] {
-        assert!(metrics.lines().any(|told| told == line), "{metrics}");
+        assert_eq!(node.metric(name), value, "{name}");
     }
 
     let elect = |more: &[&str]| {
@@ -255,7 +254,7 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
     // By itself it would not listen for nodes that it does not know of.
     let alone = ["--voters", &itself, "--internal-listen", &internal];
     let mut apart = cluster.process(3, &address, &data, &alone);
-    cluster.logs.push((3, Log::clone(&apart.log)));
+    cluster.nodes.logs.push((3, Log::clone(&apart.log)));
     apart.until_ready();
     let told = "node 3 is in another cluster";
 

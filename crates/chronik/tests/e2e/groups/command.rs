@@ -213,7 +213,7 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
         assert!(text.contains(said), "{part}: {text}");
     }
     let asked_for_ends = "chronik_requests_total{api=\"ListOffsets\"}";
-    assert!(!node.get("/metrics").contains(asked_for_ends));
+    assert!(!node.metrics().has(asked_for_ends));
 
     let (_, text) = group(&node, &["describe", "late"]);
     let beyond = ["anew", "0", "5", "2", "-3", member];
@@ -227,12 +227,12 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
         let page: Value = serde_json::from_str(page.split("\r\n\r\n").nth(1).unwrap()).unwrap();
         assert_eq!(page["groups"][0]["offsets"][0]["lag"], -3, "{page}");
     }
-    let metrics = node.get("/metrics");
-    assert!(metrics.contains(asked_for_ends), "{metrics}");
-    let lag = "chronik_group_lag{group=\"late\",topic=\"anew\",partition=\"0\"} -3\n";
-    assert!(metrics.contains(lag), "{metrics}");
-    let members = "chronik_group_members{group=\"late\",state=\"Stable\"} 1\n";
-    assert!(metrics.contains(members), "{metrics}");
+    let metrics = node.metrics();
+    assert!(metrics.has(asked_for_ends), "{metrics}");
+    let lag = "chronik_group_lag{group=\"late\",topic=\"anew\",partition=\"0\"}";
+    assert_eq!(metrics.value(lag), Some(-3.0), "{metrics}");
+    let members = "chronik_group_members{group=\"late\",state=\"Stable\"}";
+    assert_eq!(metrics.value(members), Some(1.0), "{metrics}");
 
     // The command that the text advises does what it says.
     leave(&connection, "late", member).await;

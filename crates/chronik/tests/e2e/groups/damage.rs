@@ -44,11 +44,7 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
     let connection = connect(&node).await;
     assert_eq!(committed(&connection, "a", "early").await, 7);
     assert_eq!(committed(&connection, "a", "t").await, 198);
-    let metrics = node.get("/metrics");
-    assert!(
-        metrics.contains("chronik_group_damaged_parts 2\n"),
-        "{metrics}"
-    );
+    assert_eq!(node.metric("chronik_group_damaged_parts"), 2.0);
     let count = || {
         let lines = node.log.lock().unwrap();
         lines.iter().filter(|line| line.contains(DAMAGED)).count()

@@ -30,7 +30,7 @@ impl Cluster {
             // A process that is killed would leave its shared memory behind.
             ("FAKETIME_DISABLE_SHM", "1".to_owned()),
         ];
-        self.environment.insert(id, environment.into());
+        self.nodes.launcher_mut(id).envs(environment);
     }
 }
 

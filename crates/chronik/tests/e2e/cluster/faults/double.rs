@@ -13,7 +13,7 @@ impl Cluster {
     /// A second process for a node, on another directory. On a machine of its own it would have the
     /// very same settings; here it needs an address for nodes, which is kept for it.
     pub(super) fn double_of(&self, id: usize, data: &Path) -> (Node, Reserved) {
-        let elsewhere = Reserved::new();
+        let elsewhere = Reserved::new().unwrap();
         let (listen, told) = (elsewhere.address.to_string(), &self.internal[id - 1]);
         let words = ["--internal-listen", &listen, "--internal-advertise", told];
         (self.process(id, "127.0.0.1:0", data, &words), elsewhere)
@@ -47,7 +47,7 @@ async fn a_second_process_that_nobody_stops_ends_and_leaves_the_node_its_place()
     second.wait_for_line("give this one another node.id, or stop the other one");
     assert_eq!(second.ended(), Some(7));
 
-    let node = cluster.nodes.remove(&id).unwrap();
+    let node = cluster.take(id);
     assert_eq!(node.terminate(), Some(0));
     cluster.restart(id);
     load.finish(&cluster).await;
@@ -74,13 +74,13 @@ impl Heir {
         let is_fenced = |told: &Told| told.brokers.len() == others.len();
         cluster.until_all_tell(&others, &[], is_fenced).await;
 
-        let (dir, address) = (data_dir(), Reserved::new());
+        let (dir, address) = (data_dir(), Reserved::new().unwrap());
         let mut internal = cluster.internal.clone();
         internal[still - 1] = address.address.to_string();
         let listed = voters(&internal).join(",");
         let moved = ["--voters", &listed];
         let mut node = cluster.process(still, "127.0.0.1:0", dir.path(), &moved);
-        cluster.logs.push((HEIR, Log::clone(&node.log)));
+        cluster.nodes.logs.push((HEIR, Log::clone(&node.log)));
         node.until_ready();
         let has_the_vote = "event=\"voters_changed\"";
         tokio::select! {
@@ -97,7 +97,7 @@ impl Heir {
 
 /// Wakes a process whose place another one has. It ends, and nobody else does.
 async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
-    let process = cluster.nodes.remove(&replaced).unwrap();
+    let process = cluster.take(replaced);
     process.signal(Signal::CONT);
     let why = "another process has registered as this node";
     cluster.until_told(replaced, why).await;
@@ -148,14 +148,13 @@ async fn a_process_that_was_replaced_ends_also_if_its_settings_name_no_other_nod
     let mut cluster = Cluster::start_with(&impatient());
     let controller = cluster.controller(1).await;
     let [still, _] = cluster.others(controller);
-    let listed = cluster.nodes.remove(&still).unwrap();
+    let listed = cluster.take(still);
     assert_eq!(listed.terminate(), Some(0));
     let (address, data) = (cluster.address(still), cluster.data_dir(still));
     let listen = &cluster.internal[still - 1];
     let unlisted = ["--voters", "", "--internal-listen", listen];
     let mut node = cluster.process(still, &address, &data, &unlisted);
     node.until_ready();
-    cluster.logs.push((still, Log::clone(&node.log)));
-    cluster.nodes.insert(still, node);
+    cluster.nodes.adopt(still, node.0);
     ends_without_its_controller(&mut cluster, controller).await;
 }

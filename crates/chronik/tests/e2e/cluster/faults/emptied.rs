@@ -46,7 +46,7 @@ async fn a_disk_is_emptied_while_another_node_lags() {
     cluster.empty(emptied);
     cluster.launch(emptied);
     cluster.node(lagging).signal(Signal::CONT);
-    cluster.node(emptied).until_ready();
+    cluster.until_ready(emptied);
     // Also the one that lagged: the kernel had kept for it what the others decided.
     let heir = cluster.controller(whole).await;
     load.finish(&cluster).await;

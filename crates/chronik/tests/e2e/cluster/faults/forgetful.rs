@@ -16,7 +16,7 @@ async fn ends_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id:
     cluster.launch(id);
     let help = "Move the data directory aside and start again";
     cluster.until_told(id, help).await;
-    let node = cluster.nodes.remove(&id).unwrap();
+    let node = cluster.take(id);
     assert_eq!(node.ended(), Some(3));
     replaced(&cluster, &load, id).await;
 

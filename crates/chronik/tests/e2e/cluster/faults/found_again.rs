@@ -71,7 +71,7 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     load.goes_on().await;
     second.kill();
 
-    let successor = cluster.nodes.remove(&id).unwrap();
+    let successor = cluster.take(id);
     assert_eq!(successor.terminate(), Some(0));
     cluster.lay_aside(id, "successor");
     cluster.put_back(id, "lost");

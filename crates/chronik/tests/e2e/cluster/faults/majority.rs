@@ -58,7 +58,7 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     cluster.empty(2);
     std::fs::rename(&kept[0], cluster.data_dir(2)).unwrap();
     cluster.restart(2);
-    cluster.node(3).until_ready();
+    cluster.until_ready(3);
     load.goes_on().await;
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[("no_leader", &[1]), ("connection_refused", &[2, 3])];

@@ -18,9 +18,9 @@ fn a_node_that_does_not_hear_the_controller_is_replaced_until_it_does() {
         let load = Load::start(&cluster).await;
         let controller = cluster.controller(1).await;
         let [deaf, _] = cluster.others(controller);
-        cluster.links().cut(controller, deaf);
+        cluster.links().cut(controller, deaf).unwrap();
         replaced(&cluster, &load, deaf).await;
-        cluster.links().mend(controller, deaf);
+        cluster.links().restore(controller, deaf).unwrap();
         load.finish(&cluster).await;
         let told: &[(&str, &[usize])] =
             &[("broker_fenced", &[controller]), ("was_fenced", &[deaf])];
@@ -35,10 +35,10 @@ fn a_node_whose_cable_is_pulled_is_replaced_until_it_is_back() {
         cluster.start_all();
         let load = Load::start(&cluster).await;
         let gone = cluster.controller(1).await;
-        cluster.links().pull(gone);
+        cluster.links().disconnect(gone).unwrap();
         replaced(&cluster, &load, gone).await;
         let heir = cluster.controller(cluster.others(gone)[0]).await;
-        cluster.links().plug(gone);
+        cluster.links().reconnect(gone).unwrap();
         load.finish(&cluster).await;
         let told: &[(&str, &[usize])] = &[("broker_fenced", &[heir]), ("was_fenced", &[gone])];
         cluster.assert_told(told, &["no_leader"]).await;
@@ -58,8 +58,8 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
         let ((_, partition), _) = led.next().unwrap();
         let client = cluster.connect(stale).await;
         for other in cluster.others(stale) {
-            cluster.links().cut(stale, other);
-            cluster.links().cut(other, stale);
+            cluster.links().cut(stale, other).unwrap();
+            cluster.links().cut(other, stale).unwrap();
         }
         // Before the others lead, and afterwards.
         assert_refused(&client, partition).await;
@@ -67,8 +67,8 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
         assert_refused(&client, partition).await;
         let heir = cluster.controller(cluster.others(stale)[0]).await;
         for other in cluster.others(stale) {
-            cluster.links().mend(stale, other);
-            cluster.links().mend(other, stale);
+            cluster.links().restore(stale, other).unwrap();
+            cluster.links().restore(other, stale).unwrap();
         }
         load.finish(&cluster).await;
         cluster.until_told(stale, "event=\"truncating\"").await;

@@ -66,7 +66,7 @@ async fn all_three_are_killed_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_for_less_than_its_session_keeps_what_it_leads() {
-    let mut cluster = Cluster::start_with(SMALL);
+    let cluster = Cluster::start_with(SMALL);
     let load = Load::start(&cluster).await;
     let still = cluster.controller(1).await;
     let [other, _] = cluster.others(still);
@@ -87,7 +87,7 @@ async fn a_node_that_stands_still_for_less_than_its_session_keeps_what_it_leads(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_for_longer_is_replaced_and_comes_back() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let cluster = Cluster::start_with(&impatient());
     let load = Load::start(&cluster).await;
     let still = cluster.controller(1).await;
     cluster.node(still).signal(Signal::STOP);

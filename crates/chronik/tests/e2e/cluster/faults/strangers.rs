@@ -54,7 +54,7 @@ async fn strangers_call_at_the_address_for_nodes() {
 
 #[test]
 fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
-    let (dir, reserved) = (data_dir(), Reserved::new());
+    let (dir, reserved) = (data_dir(), Reserved::new().unwrap());
     let secret = dir.path().join("secret");
     write_secret(&secret, "of a test, and long enough");
     let listen = format!(":{}", reserved.address.port());
@@ -74,7 +74,7 @@ fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_says_that_it_is_a_replica() {
-    let mut cluster = Cluster::start_with(SMALL);
+    let cluster = Cluster::start_with(SMALL);
     let client = cluster.client(1).await;
     client.create_topic(&topic("kept", 1)).await.unwrap();
     let whole = |told: &Told| told.in_sync(3);

@@ -5,15 +5,14 @@
 //! | stream  | number     | filler made of both |      integers big-endian
 //! ```
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
+use chronik_io::Clock;
 use chronik_types::Timestamp;
 
 /// Bytes before the filler; a value is never shorter.
-pub(crate) const HEADER_BYTES: usize = 12;
+pub const HEADER_BYTES: usize = 12;
 
 /// The value with this number in this stream, `bytes` long.
-pub(crate) fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
+pub fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
     let bytes = bytes.max(HEADER_BYTES);
     let mut value = Vec::with_capacity(bytes + 8);
     value.extend_from_slice(&stream.to_be_bytes());
@@ -27,14 +26,12 @@ pub(crate) fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
 }
 
 /// The time of a record that is written now: retention goes by it.
-pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let millis = since.map_or(0, |since| since.as_millis());
-    Timestamp::from_millis(i64::try_from(millis).unwrap_or(i64::MAX))
+pub fn now() -> Timestamp {
+    Clock::real().wall()
 }
 
 /// The stream and number of a value, if every byte of it is as it was made.
-pub(crate) fn identify(value: &[u8]) -> Option<(u32, u64)> {
+pub fn identify(value: &[u8]) -> Option<(u32, u64)> {
     let (stream, rest) = value.split_first_chunk()?;
     let (number, filler) = rest.split_first_chunk()?;
     let (stream, number) = (u32::from_be_bytes(*stream), u64::from_be_bytes(*number));

@@ -3,14 +3,16 @@
 //!
 //! A run that measured some workloads keeps the sections of the others as they stand on the page.
 
-use super::broker::{System, chronik_settings, kafka_flags};
-use super::machine::{self, said};
-use super::stats::{Agreement, median, spread};
-use super::workload::Runs;
-use super::{COMPACTION, Plan, WORKLOADS};
-use crate::setup::KAFKA_VERSION;
 use std::fmt::Write;
 use std::path::Path;
+
+use chronik_testkit::stats::median;
+
+use super::broker::System;
+use super::machine::{self, said};
+use super::stats::{Agreement, spread};
+use super::workload::Runs;
+use super::{COMPACTION, Plan, WORKLOADS};
 
 const CHRONIK: &str = "chronik";
 const KAFKA: &str = "kafka";
@@ -24,10 +26,19 @@ pub(super) struct Facts {
     chronik: String,
     client: String,
     java: String,
+    kafka_version: String,
+    /// These two are known once the brokers are started.
+    pub(super) chronik_flags: String,
+    pub(super) kafka_flags: String,
 }
 
 impl Facts {
-    pub(super) fn gather(binary: &Path, client: &Path, dir: &Path) -> Result<Self, String> {
+    pub(super) fn gather(
+        binary: &Path,
+        client: &Path,
+        dir: &Path,
+        kafka_version: &str,
+    ) -> Result<Self, String> {
         let changed = said("git", &["status", "--porcelain", "--untracked-files=no"]) != "nothing";
         let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);
         Ok(Self {
@@ -38,6 +49,9 @@ impl Facts {
             chronik: said(&binary.display().to_string(), &["--version"]),
             client: said(&client.display().to_string(), &["version"]),
             java: said("java", &["-version"]),
+            kafka_version: kafka_version.to_owned(),
+            chronik_flags: String::new(),
+            kafka_flags: String::new(),
         })
     }
 
@@ -123,9 +137,10 @@ const SECTIONS: [Section; 5] = [
 
 /// The page that takes the place of the old one.
 pub(super) fn page(plan: &Plan, facts: &Facts, runs: &Runs, old: &str) -> String {
+    let version = &facts.kafka_version;
     let mut page = format!(
-        "# Comparison with Apache Kafka {KAFKA_VERSION}\n\nMade by `cargo xtask compare`; never \
-         edited. A run replaces the sections that it measured; below each stands when that was.\n"
+        "# Comparison with Apache Kafka {version}\n\nMade by `cargo xtask compare`; do not \
+         edit. A run replaces the sections that it measured; each section ends with its date.\n"
     );
     for section in &SECTIONS {
         if plan.measures(section.workload) {
@@ -146,7 +161,7 @@ fn kept<'a>(old: &'a str, title: &str) -> Option<&'a str> {
     Some(&rest[..end])
 }
 
-/// What was found, for whoever waited for it.
+/// What was found, for the terminal.
 pub(super) fn summary(plan: &Plan, runs: &Runs) -> String {
     let measured = SECTIONS.iter().filter(|s| plan.measures(s.workload));
     let mut lines: Vec<String> = measured
@@ -175,6 +190,7 @@ fn claim(plan: &Plan, workload: &str) -> Option<String> {
 
 fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
     let (median_ms, p99_ms) = facts.sync_ms;
+    let version = &facts.kafka_version;
     let raw = runs.path.file_name().unwrap_or_default().to_string_lossy();
     format!(
         "\n## How the newest run was made\n\n\
@@ -182,13 +198,13 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          | date | {} |\n| machine | {} |\n\
          | `fdatasync` after 4 KiB | p50 {median_ms:.2} ms, p99 {p99_ms:.2} ms |\n\
          | commit | {} |\n| Chronik | {}; defaults, durability class `quorum-fsync`; `{}` |\n\
-         | Kafka | {KAFKA_VERSION}, {}; one combined node, default durability (page cache) |\n\
+         | Kafka | {version}, {}; one combined node, default durability (page cache) |\n\
          | Kafka's flags | `{}` |\n| client | {}, built by `tests/clients/rdkafka` |\n\
          | warm-up | {} records of 1 KiB written and read, each broker |\n\
          | a produce run | {} records |\n| pairs | {} after a discarded one |\n\
-         | raw figures | `target/compare/{raw}` |\n\n\
+         | raw figures | `target/accept/parts/compare/{raw}` |\n\n\
          Broker on core 0, client on core 1. Both brokers stay up, and the one that is not measured \
-         is stopped with SIGSTOP: a restart would throw away what the virtual machine compiled. After \
+         is stopped with SIGSTOP: a restart would throw away what the JVM compiled. After \
          each change 50,000 records are written that do not count. Pairs run in the order A B B A. \
          {} A run of latency begins when the disk has not paused for 5 s. \
          Produced records are read back, each once, before \
@@ -196,18 +212,18 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          before the next run. GB is 10^9 bytes of payload. CPU is nanoseconds of the broker's threads \
          (`schedstat`); user and kernel time are in steps of 10 ms. Work that the kernel does for the \
          disk in threads of its own is charged to neither. Entries are the median of the pairs \
-         [lowest, highest]; ratios are Chronik's figure by Kafka's, pair by pair. A target is met when \
+         [lowest, highest]; ratios are Chronik's figure divided by Kafka's, pair by pair. A target is met when \
          eight of nine pairs meet it, each by itself, or all of fewer.\n\n\
          Compaction begins when a written topic's `cleanup.policy` changes, and ends when the broker \
-         has written down that all closed segments are clean. They lie in the page cache. Afterwards the \
+         has recorded that all closed segments are clean. The segments are in the page cache. Afterwards the \
          last record of every key is read back.\n",
         facts.time,
         facts.machine,
         facts.commit,
         facts.chronik,
-        chronik_settings(),
+        facts.chronik_flags,
         facts.java,
-        kafka_flags(),
+        facts.kafka_flags,
         facts.client,
         plan.warmup_records,
         plan.records,
@@ -252,13 +268,9 @@ impl Section {
         for (figure, heading, decimals) in self.figures {
             let of = |system: System| runs.column(self.name, system.name(), figure);
             let (ours, theirs) = (of(System::Chronik), of(System::Kafka));
-            let cell = |values: &[f64], decimals| match values.len() {
-                0 => "–".to_owned(),
-                _ => spread(values, decimals),
-            };
             let ratios = ratios(&ours, &theirs);
-            let (ours, theirs) = (cell(&ours, *decimals), cell(&theirs, *decimals));
-            let ratios = cell(&ratios, 2);
+            let (ours, theirs) = (spread(&ours, *decimals), spread(&theirs, *decimals));
+            let ratios = spread(&ratios, 2);
             let _ = writeln!(table, "| {heading} | {ours} | {theirs} | {ratios} |");
         }
         table
@@ -342,8 +354,8 @@ fn verdict(target: &str, ours: &[f64], limits: &[f64]) -> Option<String> {
     let Agreement { held, pairs } = agreement;
     Some(format!(
         "**{word}** ({held} of {pairs} pairs): {target}: {:.3}, limit {:.3} (medians)",
-        median(ours),
-        median(limits)
+        median(&mut ours.to_vec()),
+        median(&mut limits.to_vec())
     ))
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask compare`: Chronik beside a real Kafka, in one interleaved run on one machine.
+//! The run `compare`: Chronik beside a real Kafka, in one interleaved run on one machine.
 //!
 //! The figure is the broker's processor time per GB: on a shared machine it repeats within a few
 //! percent where throughput does not. Rules, each kept by the part that is named:
@@ -9,7 +9,7 @@
 //! - a target is met when eight pairs of nine meet it (`stats`, `report`);
 //! - compaction, where nothing is wanted but to know, has three pairs (`compaction`).
 //!
-//! Runs are written to `target/compare/` as they end, the page at the end. Not resumable.
+//! Raw figures are written as each run ends, the page at the end. Not resumable.
 
 mod broker;
 mod compaction;
@@ -19,45 +19,34 @@ mod report;
 mod stats;
 mod workload;
 
-use crate::process::{self, cargo, create_dir, installed, root, run_logged, target};
-use crate::rdkafka;
+use std::path::Path;
+
+use crate::{Setup, tools};
 use broker::{Broker, System};
-use std::path::PathBuf;
-use std::time::Duration;
 use workload::{Runs, Session};
 
-const BUILD_MAX: Duration = Duration::from_secs(1800);
+/// The name of this run.
+pub const NAME: &str = "compare";
 
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Three pairs and a short warm-up, within 20 minutes; claims little
+/// The options of this run; `cargo xtask compare --help` describes them.
+#[derive(clap::Args, Debug)]
+#[command(next_help_heading = "Options of the run `compare`")]
+pub struct Options {
     #[arg(long)]
     quick: bool,
-    /// Measure this alone: produce (and catch-up), latency, tail, compaction; may be given several
-    /// times. The page keeps what it has of the others
-    #[arg(long, value_name = "WORKLOAD")]
-    only: Vec<String>,
-    /// Pairs after the discarded one
     #[arg(long)]
     pairs: Option<usize>,
-    /// Records of 1 KiB in a produce run; compaction takes no more than a million
     #[arg(long)]
     records: Option<u64>,
-    /// Records of 1 KiB that warm each broker
     #[arg(long)]
     warmup_records: Option<u64>,
-    /// Measured seconds of a latency run; 22 make 100,000 samples
     #[arg(long)]
     seconds: Option<f64>,
-    /// Leave free memory free: for trying things out, kernel times mean little then
     #[arg(long)]
     no_fill: bool,
-    /// A node to measure instead of this checkout's release build
-    #[arg(long)]
-    binary: Option<PathBuf>,
-    /// Where the page goes
-    #[arg(long, default_value = "docs/results/compare.md")]
-    page: PathBuf,
+    /// The version of Kafka, for the page
+    #[arg(long, default_value = "of unknown version")]
+    kafka_version: String,
 }
 
 /// How much is measured.
@@ -83,22 +72,22 @@ const COMPACTION: &str = "compaction";
 const COMPACTION_PAIRS: usize = 3;
 
 impl Plan {
-    fn of(args: &Args) -> Result<Self, String> {
+    fn of(args: &Options, only: &[String]) -> Result<Self, String> {
         let base = if args.quick {
             (3, 2_000_000, 5_000_000, 22.0, 8.0)
         } else {
             (9, 4_000_000, 20_000_000, 25.0, 20.0)
         };
         let known = |name: &&String| !WORKLOADS.contains(&name.as_str());
-        if let Some(unknown) = args.only.iter().find(known) {
+        if let Some(unknown) = only.iter().find(known) {
             return Err(format!(
-                "no workload {unknown}; there are {}",
+                "unknown workload {unknown}; the workloads are {}",
                 WORKLOADS.join(", ")
             ));
         }
         let latency_seconds = args.seconds.unwrap_or(base.3);
         // The discarded pair is all that compaction alone wants.
-        let warms = args.only.is_empty() || args.only.iter().any(|name| name != COMPACTION);
+        let warms = only.is_empty() || only.iter().any(|name| name != COMPACTION);
         let warmup_records = if warms { base.2 } else { 0 };
         Ok(Self {
             pairs: args.pairs.unwrap_or(base.0),
@@ -108,7 +97,7 @@ impl Plan {
             tail_seconds: args.seconds.unwrap_or(base.4),
             fill: !args.no_fill,
             cache_stays: true,
-            only: args.only.clone(),
+            only: only.to_vec(),
         })
     }
 
@@ -131,7 +120,7 @@ impl Plan {
             short(
                 self.warmup_records < CLAIM_WARMUP,
                 format!(
-                    "{} records of warm-up, while Kafka's virtual machine wants {CLAIM_WARMUP}",
+                    "{} records of warm-up, but Kafka's JVM needs {CLAIM_WARMUP}",
                     self.warmup_records
                 ),
             ),
@@ -155,66 +144,58 @@ impl Plan {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Result<(), String> {
-    let mut plan = Plan::of(args)?;
-    if !installed("taskset") {
+/// Measures the workloads in `only`, or all. Writes raw figures and logs to `results`, and updates
+/// the page. A missed target is reported on the page and is no error.
+pub fn run(
+    setup: &Setup,
+    options: &Options,
+    only: &[String],
+    results: &Path,
+    page: &Path,
+) -> Result<(), String> {
+    let mut plan = Plan::of(options, only)?;
+    if !tools::is_there("taskset", "--version") {
         return Err("taskset is not installed (Debian: util-linux)".to_owned());
     }
-    let folder = target().join("compare");
-    create_dir(&folder)?;
-    let log = folder.join("compare.log");
-    let _ = std::fs::remove_file(&log);
-    let shown = |result: Result<PathBuf, String>| {
-        result.map_err(|reason| format!("{}\n{reason}", process::tail(&log, 40)))
-    };
-    println!("building");
-    let binary = match &args.binary {
-        Some(binary) => binary.clone(),
-        None => {
-            let mut build = cargo(["build", "--release", "--locked", "-p", "chronik"]);
-            let built = run_logged(&mut build, &log, BUILD_MAX);
-            shown(built.map(|()| release("chronik")))?
-        }
-    };
-    let client = shown(rdkafka::build(&log))?;
-
-    let scratch = Scratch::new(folder.join("run"))?;
-    let node_log = folder.join("chronik.log");
-    let _ = std::fs::remove_file(&node_log);
-    let facts = report::Facts::gather(&binary, &client, &scratch.0)?;
-    if plan.fill {
-        plan.cache_stays = machine::PageCache::new(&scratch.0).stays_full()?;
-    }
-    let runs = Runs::new(&folder.join(format!("{}.jsonl", facts.stamp())))?;
-    let chronik = Broker::chronik(&binary, &scratch.0, &node_log)?;
-    let mut session = Session::new(&plan, &client, &scratch.0, runs);
-    session.warm(&chronik)?;
-    chronik.pause();
-    let kafka = Broker::kafka(&scratch.0)?;
-    session.warm(&kafka)?;
-    kafka.pause();
-    measure(&plan, &mut session, &[chronik, kafka])?;
-
-    let page = root().join(&args.page);
-    if let Some(folder) = page.parent() {
+    let client = setup.librdkafka.as_deref();
+    let client = client.ok_or("the librdkafka client is not built")?;
+    for folder in [Some(results), page.parent()].into_iter().flatten() {
         create_dir(folder)?;
     }
-    let old = std::fs::read_to_string(&page).unwrap_or_default();
+    let scratch = setup.folder(NAME)?;
+    let dir = scratch.path();
+    let mut facts = report::Facts::gather(setup.chronik(), client, dir, &options.kafka_version)?;
+    if plan.fill {
+        plan.cache_stays = machine::PageCache::new(dir).stays_full()?;
+    }
+    let runs = Runs::new(&results.join(format!("{}.jsonl", facts.stamp())))?;
+    let chronik = Broker::chronik(setup, dir, results)?;
+    let mut session = Session::new(&plan, client, dir, runs);
+    session.warm(&chronik)?;
+    chronik.node.pause()?;
+    let kafka = Broker::kafka(setup, dir, results)?;
+    facts.chronik_flags.clone_from(&chronik.flags);
+    facts.kafka_flags.clone_from(&kafka.flags);
+    session.warm(&kafka)?;
+    kafka.node.pause()?;
+    measure(&plan, &mut session, &[chronik, kafka])?;
+
+    let old = std::fs::read_to_string(page).unwrap_or_default();
     let text = report::page(&plan, &facts, &session.runs, &old);
-    std::fs::write(&page, text).map_err(|e| format!("{}: {e}", page.display()))?;
+    std::fs::write(page, text).map_err(|e| format!("{}: {e}", page.display()))?;
     println!("{}", report::summary(&plan, &session.runs));
     println!("page: {}", page.display());
     Ok(())
 }
 
-/// Every workload, in pairs; pair 0 is the one that nobody counts.
+/// Every workload, in pairs; pair 0 is discarded.
 fn measure(plan: &Plan, session: &mut Session<'_>, brokers: &[Broker; 2]) -> Result<(), String> {
     for workload in WORKLOADS.into_iter().filter(|name| plan.measures(name)) {
         for pair in 0..=plan.pairs_of(workload) {
             for system in order(pair) {
                 let broker = brokers.iter().find(|broker| broker.system == system);
                 let broker = broker.ok_or("both brokers run")?;
-                broker.resume();
+                broker.node.resume()?;
                 session.settle(broker)?;
                 match workload {
                     "produce" => session.produce_and_catch_up(broker, pair)?,
@@ -222,7 +203,7 @@ fn measure(plan: &Plan, session: &mut Session<'_>, brokers: &[Broker; 2]) -> Res
                     COMPACTION => session.compaction(broker, pair)?,
                     _ => session.tail(broker, pair)?,
                 }
-                broker.pause();
+                broker.node.pause()?;
             }
             if workload == "produce" {
                 session.bare("window", pair)?;
@@ -241,28 +222,8 @@ fn order(pair: usize) -> [System; 2] {
     }
 }
 
-/// Where cargo puts a binary of the release profile.
-fn release(name: &str) -> PathBuf {
-    let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(target, PathBuf::from);
-    root().join(folder).join("release").join(name)
-}
-
-/// The folder of one comparison, on the checkout's filesystem; gone when the comparison is.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(folder: PathBuf) -> Result<Self, String> {
-        // What a comparison that was killed has left.
-        let _ = std::fs::remove_dir_all(&folder);
-        create_dir(&folder)?;
-        Ok(Self(folder))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+fn create_dir(folder: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(folder).map_err(|e| format!("cannot create {}: {e}", folder.display()))
 }
 
 #[cfg(test)]

@@ -1,22 +1,15 @@
 //! Pairs of runs: the median and range of their ratios, and when they agree.
 
-/// The middle of the values; the mean of the two middle ones where their number is even.
-pub(super) fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let middle = sorted.len() / 2;
-    match sorted.len() {
-        0 => f64::NAN,
-        n if n % 2 == 1 => sorted[middle],
-        _ => (sorted[middle - 1] + sorted[middle]) / 2.0,
-    }
-}
+use chronik_testkit::stats::median;
 
 /// `median [lowest, highest]`, with these decimals.
 pub(super) fn spread(values: &[f64], decimals: usize) -> String {
+    if values.is_empty() {
+        return "–".to_owned();
+    }
     let low = values.iter().copied().fold(f64::INFINITY, f64::min);
     let high = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    let middle = median(values);
+    let middle = median(&mut values.to_vec());
     format!("{middle:.decimals$} [{low:.decimals$}, {high:.decimals$}]")
 }
 
@@ -52,8 +45,8 @@ mod tests {
 
     #[test]
     fn the_median_is_the_middle_and_the_range_is_the_ends() {
-        assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
-        assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
+        assert_eq!(median(&mut [3.0, 1.0, 2.0]), 2.0);
+        assert_eq!(median(&mut [4.0, 1.0, 2.0, 3.0]), 3.0);
         assert_eq!(spread(&[0.5, 0.25, 1.0], 2), "0.50 [0.25, 1.00]");
     }
 

@@ -4,9 +4,10 @@
 //! `/proc/PID/stat` remembers ended threads in steps of 10 ms. The first is the figure; where a
 //! thread ended between two samples, the second is taken instead and the figure says so.
 
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
+
+use serde_json::{Value, json};
 
 /// Clock ticks in a second, as the kernel shows them to programs on every Linux of today.
 const TICKS: f64 = 100.0;
@@ -53,11 +54,11 @@ impl Sample {
             .lines()
             .find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
         Ok(Self {
-            disk_bytes: disk_bytes.ok_or("the kernel counts what a process reads")?,
+            disk_bytes: disk_bytes.ok_or("/proc/PID/io has no read_bytes")?,
             at: Instant::now(),
             threads,
-            stat: Stat::parse(&stat).ok_or("a process has user and kernel time")?,
-            machine_ticks: busy_ticks(&machine).ok_or("the machine counts its time")?,
+            stat: Stat::parse(&stat).ok_or("cannot parse /proc/PID/stat")?,
+            machine_ticks: busy_ticks(&machine).ok_or("cannot parse /proc/stat")?,
         })
     }
 

@@ -6,15 +6,17 @@
 //! file, so nothing depends on what either says about its own speed. Then the last record of every
 //! key has to be there. A rate is that of the log as it was: bytes of its closed segments.
 
-use super::broker::{Broker, on_client_core};
-use super::cpu::Sample;
-use super::workload::{Run, Session, number};
-use crate::process::{command, wait};
-use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
+
+use chronik_testkit::process::{supervised, wait};
+use serde_json::json;
+
+use super::broker::{Broker, on_client_core};
+use super::cpu::Sample;
+use super::workload::{Run, Session, number};
 
 /// Records of 1 KiB, and how many of them share a key.
 const RECORDS: u64 = 1_000_000;
@@ -43,7 +45,7 @@ impl Session<'_> {
         // Chronik compacts what a checkpoint has covered; this much more makes one. What is dirty in
         // memory goes to the disk now, and not beside what is measured.
         self.settle(broker)?;
-        command("sync").status().map_err(|e| e.to_string())?;
+        supervised("sync").status().map_err(|e| e.to_string())?;
 
         let log = broker.data_dir().join(format!("{topic}-0"));
         let before = Closed::of(&log)?;
@@ -108,7 +110,7 @@ impl Session<'_> {
         let read = BufReader::new(output).read_line(&mut line);
         let at = Instant::now();
         let status = wait(&mut client, END_MAX);
-        match read.is_ok() && status.is_some_and(|status| status.success()) {
+        match read.is_ok() && status.as_ref().is_ok_and(|status| status.success()) {
             true => Ok(at),
             false => Err(format!("{topic} is not configured: {line:?}, {status:?}")),
         }
@@ -150,18 +152,16 @@ mod tests {
 
     #[test]
     fn the_segment_with_the_highest_offset_is_still_written_to() {
-        let folder = crate::process::target().join(format!("closed-{}", std::process::id()));
-        crate::process::create_dir(&folder).expect("target is writable");
+        let folder = tempfile::tempdir().unwrap();
         for (name, bytes) in [
             ("0000.log", 7),
             ("0070.log", 8),
             ("0900.log", 9),
             ("0900.index", 1),
         ] {
-            std::fs::write(folder.join(name), vec![0; bytes]).expect("and so is this");
+            std::fs::write(folder.path().join(name), vec![0; bytes]).unwrap();
         }
-        let closed = Closed::of(&folder);
-        std::fs::remove_dir_all(&folder).expect("it was there");
+        let closed = Closed::of(folder.path());
         let expected = Closed {
             segments: 2,
             bytes: 15,

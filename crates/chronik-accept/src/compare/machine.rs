@@ -8,11 +8,13 @@
 //! their disk stands still meanwhile (`docs/performance.md`). Filling it there before a run
 //! of latency would measure that.
 
-use crate::process::command;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+use chronik_testkit::process::supervised;
+use chronik_testkit::stats::percentile;
 
 /// Free memory that is left; the kernel keeps some of it for itself.
 const FREE_MAX: u64 = 768 << 20;
@@ -123,7 +125,8 @@ pub(super) fn sync_times(dir: &Path) -> Result<(f64, f64), String> {
     };
     let mut times = probe().map_err(|e| format!("{}: {e}", path.display()))?;
     times.sort_by(f64::total_cmp);
-    Ok((times[ROUNDS / 2], times[ROUNDS * 99 / 100]))
+    let at = |percent| percentile(&times, percent).unwrap_or(f64::NAN);
+    Ok((at(50.0), at(99.0)))
 }
 
 /// Waits until the disk is done with what earlier runs have left it, or says that it is not.
@@ -134,7 +137,7 @@ pub(super) fn until_calm(dir: &Path) -> Result<(), String> {
         let (began, mut calm_since) = (Instant::now(), Instant::now());
         while calm_since.elapsed() < CALM {
             if began.elapsed() > CALM_WAIT_MAX {
-                println!("note: the disk still pauses with nothing to do");
+                println!("note: the idle disk still has slow syncs");
                 break;
             }
             std::thread::sleep(PAUSE / 4);
@@ -173,7 +176,7 @@ pub(super) fn describe(dir: &Path) -> String {
 
 /// The first line that a program says, on either output.
 pub(super) fn said(program: &str, args: &[&str]) -> String {
-    let output = command(program).args(args).output();
+    let output = supervised(program).args(args).output();
     let text = output.map_or_else(
         |e| e.to_string(),
         |o| {

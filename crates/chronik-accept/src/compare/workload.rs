@@ -4,18 +4,20 @@
 //! catch-up workload. The price of a tail fetch is what a broker spends more on a load when a
 //! consumer follows it, so each tail run makes the load twice.
 
-use super::Plan;
-use super::broker::{BROKER_CORE, Broker, on_client_core};
-use super::cpu::{Sample, Used};
-use super::machine::{PageCache, until_calm};
-use crate::process::{command, create_dir, open_log, wait};
-use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+
+use chronik_testkit::process::{supervised, wait};
+use serde_json::{Value, json};
+
+use super::broker::{BROKER_CORE, Broker, on_client_core};
+use super::cpu::{Sample, Used};
+use super::machine::{PageCache, until_calm};
+use super::{Plan, create_dir};
 
 const SIZE: u64 = 1024;
 const PARTITIONS: &str = "16";
@@ -43,10 +45,9 @@ pub(crate) struct Runs {
 
 impl Runs {
     pub(super) fn new(path: &Path) -> Result<Self, String> {
-        let _ = std::fs::remove_file(path);
         Ok(Self {
             runs: Vec::new(),
-            file: open_log(path)?,
+            file: File::create(path).map_err(|e| format!("{}: {e}", path.display()))?,
             began: Instant::now(),
             path: path.to_owned(),
         })
@@ -315,7 +316,7 @@ impl<'a> Session<'a> {
         while disk_usage(&data) > before.saturating_sub(bytes / 10 * 9) {
             if began.elapsed() > GONE_MAX {
                 let name = broker.system.name();
-                println!("note: the files of {topic} are still there at {name}");
+                println!("note: the files of {topic} are not yet deleted by {name}");
                 break;
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -353,7 +354,7 @@ fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, S
 pub(super) fn number(said: &Value, name: &str) -> Result<f64, String> {
     said[name]
         .as_f64()
-        .ok_or_else(|| format!("the client said no {name}: {said}"))
+        .ok_or_else(|| format!("the client's report has no {name}: {said}"))
 }
 
 /// Payload, in units of 10^9 bytes.
@@ -383,7 +384,7 @@ struct Receiver {
 
 impl Receiver {
     fn start(program: &Path, dir: &Path, sync: &str) -> Result<Self, String> {
-        let mut receiver = command("taskset");
+        let mut receiver = supervised("taskset");
         receiver.args(["-c", BROKER_CORE]).arg(program);
         receiver.args(["bare-receive", "--sync", sync, "--dir"]);
         let mut child = receiver
@@ -408,8 +409,8 @@ impl Receiver {
         let mut text = String::new();
         let read = self.lines.read_to_string(&mut text);
         read.map_err(|e| e.to_string())?;
-        wait(&mut self.child, BARE_MAX);
-        serde_json::from_str(&text).map_err(|e| format!("the bare receiver said {text:?}: {e}"))
+        wait(&mut self.child, BARE_MAX)?;
+        serde_json::from_str(&text).map_err(|e| format!("the bare receiver printed {text:?}: {e}"))
     }
 }
 

@@ -4,17 +4,21 @@
 //! wants 20 million records before it is itself; the one that is not measured is stopped with
 //! SIGSTOP, so it takes no processor time and keeps what it has learnt.
 
-use crate::kafka::{self, JAVA_FLAGS};
-use crate::node::Node;
-use crate::process::{command, signal};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+use chronik_testkit::process::supervised;
+use chronik_testkit::{Launcher, Metrics, Node, Reserved};
+
+use crate::cluster::View;
+use crate::load::in_time;
+use crate::setup::block_on;
+use crate::{Setup, kafka};
 
 /// The core of a broker, and the one of its client.
 pub(super) const BROKER_CORE: &str = "0";
 pub(super) const CLIENT_CORE: &str = "1";
-
-pub(super) const KAFKA_HEAP: &str = "1g";
 
 /// What differs from Kafka's defaults. A stopped node must not lose its session, and files of
 /// deleted topics must be gone before the next run; neither takes part in a run. Its cleaner looks
@@ -49,70 +53,78 @@ impl System {
 
 pub(super) struct Broker {
     pub(super) system: System,
+    pub(super) node: Node,
+    /// How it differs from its defaults, for the page.
+    pub(super) flags: String,
     data_dir: PathBuf,
-    process: Process,
+    _ports: Vec<Reserved>,
 }
 
-enum Process {
-    Chronik(Node),
-    Kafka(kafka::Running),
-}
-
-/// A command on the brokers' core.
-fn on_broker_core(program: &'static str) -> Command {
-    let mut pinned = command("taskset");
-    pinned.args(["-c", BROKER_CORE, program]);
-    pinned
+/// Pins a broker to its core and gives it a new log file.
+fn pinned(mut launcher: Launcher, system: System, logs: &Path) -> Launcher {
+    let log = logs.join(format!("{}.log", system.name()));
+    let _ = std::fs::remove_file(&log);
+    launcher.wrapper(["taskset", "-c", BROKER_CORE]);
+    launcher.supervised().log_file(log);
+    launcher
 }
 
 /// A command on the clients' core.
 pub(super) fn on_client_core(program: &Path) -> Command {
-    let mut pinned = command("taskset");
+    let mut pinned = supervised("taskset");
     pinned.args(["-c", CLIENT_CORE]).arg(program);
     pinned
 }
 
 impl Broker {
     /// The node with its defaults, but for `CHRONIK_SET`, on an empty directory below `dir`.
-    pub(super) fn chronik(binary: &Path, dir: &Path, log: &Path) -> Result<Self, String> {
-        let mut pinned = command("taskset");
-        pinned.args(["-c", BROKER_CORE]).arg(binary);
+    pub(super) fn chronik(setup: &Setup, dir: &Path, logs: &Path) -> Result<Self, String> {
+        let (system, data_dir) = (System::Chronik, dir.join("chronik"));
+        let mut launcher = pinned(Launcher::new(setup.chronik(), &data_dir), system, logs);
         for (setting, value) in CHRONIK_SET {
-            let name = setting.replace('.', "_").to_uppercase();
-            pinned.env(format!("CHRONIK_{name}"), value);
+            launcher.setting(setting, value);
         }
-        let data_dir = dir.join("chronik");
-        let node = Node::start_by(pinned, &data_dir, log)?;
+        let node = launcher.start()?;
+        node.check_ready()?;
         Ok(Self {
-            system: System::Chronik,
+            system,
+            node,
+            flags: CHRONIK_SET
+                .map(|(name, value)| format!("{name}={value}"))
+                .join(" "),
             data_dir,
-            process: Process::Chronik(node),
+            _ports: Vec::new(),
         })
     }
 
     /// One combined node with Kafka's defaults, but for `KAFKA_SET`.
-    pub(super) fn kafka(dir: &Path) -> Result<Self, String> {
-        let set = KAFKA_SET.map(str::to_owned).to_vec();
-        let running = kafka::Running::start_by(on_broker_core, dir.join("kafka"), set, KAFKA_HEAP)?;
+    pub(super) fn kafka(setup: &Setup, dir: &Path, logs: &Path) -> Result<Self, String> {
+        let (system, dir) = (System::Kafka, dir.join("kafka"));
+        let ports = Reserved::consecutive(2)?;
+        let address = ports[0].address;
+        let hosts = [address.ip().to_string()];
+        let words = kafka::commands(setup, &dir, &hosts, address.port(), &KAFKA_SET)?.concat();
+        let (java, args) = words.split_first().ok_or("no command to start Kafka")?;
+        let mut launcher = pinned(Launcher::foreign(java), system, logs);
+        let node = launcher.listen(address).args(args).spawn()?;
+        block_on(in_time("Kafka to start", until_registered(&node.kafka)))?;
+        let jvm = args.iter().map(String::as_str);
+        let jvm: Vec<&str> = jvm.filter(|arg| arg.starts_with("-X")).collect();
         Ok(Self {
-            system: System::Kafka,
-            data_dir: running.data_dir(),
-            process: Process::Kafka(running),
+            system,
+            node,
+            flags: format!("{}; {}", jvm.join(" "), KAFKA_SET.join(" ")),
+            data_dir: dir.join("n1/data"),
+            _ports: ports,
         })
     }
 
     pub(super) fn pid(&self) -> u32 {
-        match &self.process {
-            Process::Chronik(node) => node.pid(),
-            Process::Kafka(kafka) => kafka.pid(),
-        }
+        self.node.pid()
     }
 
     pub(super) fn bootstrap(&self) -> String {
-        match &self.process {
-            Process::Chronik(node) => node.kafka.clone(),
-            Process::Kafka(kafka) => kafka.bootstrap(),
-        }
+        self.node.kafka.clone()
     }
 
     /// Where the partitions' folders are.
@@ -140,43 +152,23 @@ impl Broker {
         }
     }
 
-    pub(super) fn pause(&self) {
-        signal("STOP", self.pid());
-    }
-
-    pub(super) fn resume(&self) {
-        signal("CONT", self.pid());
-    }
-
     /// Journal windows so far and the microseconds their syncs took; none for Kafka.
     pub(super) fn journal(&self) -> Result<Option<Journal>, String> {
-        match &self.process {
-            Process::Chronik(node) => Journal::read(&node.get("/metrics")?).map(Some),
-            Process::Kafka(_) => Ok(None),
+        match self.system {
+            System::Chronik => Journal::read(&self.node.metrics()?).map(Some),
+            System::Kafka => Ok(None),
         }
     }
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // A stopped process does not hear that it is to leave.
-        self.resume();
+/// Waits until a node's metadata lists a broker.
+async fn until_registered(address: &str) {
+    while !View::ask(address)
+        .await
+        .is_ok_and(|view| !view.brokers.is_empty())
+    {
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
-}
-
-/// How Kafka runs, for the page.
-pub(super) fn kafka_flags() -> String {
-    format!(
-        "-Xmx{KAFKA_HEAP} -Xms{KAFKA_HEAP} {}; {}",
-        JAVA_FLAGS.join(" "),
-        KAFKA_SET.join(" ")
-    )
-}
-
-/// What is set at Chronik, for the page.
-pub(super) fn chronik_settings() -> String {
-    let pairs = CHRONIK_SET.map(|(setting, value)| format!("{setting}={value}"));
-    pairs.join(" ")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -186,17 +178,15 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    fn read(metrics: &str) -> Result<Self, String> {
-        let gauge = |name: &str| {
-            let value = metrics.lines().find_map(|line| {
-                let (gauge, value) = line.split_once(' ')?;
-                (gauge == name).then(|| value.trim().parse().ok())?
-            });
-            value.ok_or_else(|| format!("/metrics has no {name}"))
+    fn read(metrics: &Metrics) -> Result<Self, String> {
+        let value = |name| {
+            metrics
+                .value(name)
+                .ok_or_else(|| format!("/metrics has no {name}"))
         };
         Ok(Self {
-            windows: gauge("chronik_journal_windows")?,
-            sync_seconds: gauge("chronik_journal_sync_seconds_sum")?,
+            windows: value("chronik_journal_windows")?,
+            sync_seconds: value("chronik_journal_sync_seconds_sum")?,
         })
     }
 
@@ -218,9 +208,9 @@ mod tests {
                  chronik_journal_sync_seconds_sum {seconds}\n"
             )
         };
-        let read =
-            |windows, seconds| Journal::read(&page(windows, seconds)).expect("both are there");
+        let parse = |text: &str| Journal::read(&Metrics::parse(text).unwrap());
+        let read = |windows, seconds| parse(&page(windows, seconds)).expect("both are there");
         assert_eq!(read(30, 10.0).window_ms(&read(10, 2.0)), 400.0);
-        assert!(Journal::read("chronik_journal_windows 3\n").is_err());
+        assert!(parse("chronik_journal_windows 3\n").is_err());
     }
 }

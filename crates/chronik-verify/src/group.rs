@@ -1,0 +1,154 @@
+//! Members of a consumer group that join, commit and carry on through coordinator failovers.
+//!
+//! A member either consumes a [`Workload`] and records its reads and commits, or only counts: its
+//! position in a partition is then a number that it increments and commits.
+//! Keeps, or the member fails: a new owner of a partition finds the last acknowledged commit (I9).
+
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{Client, ConnectionOptions};
+use chronik_types::PartitionId;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use self::session::Session;
+use crate::Workload;
+
+/// A group on the partitions of one topic.
+#[derive(Debug)]
+pub struct Group {
+    name: String,
+    topic: String,
+    partitions: u8,
+    /// The highest acknowledged commit of each partition.
+    committed: watch::Sender<BTreeMap<u8, i64>>,
+}
+
+impl Group {
+    /// A group without members.
+    pub fn new(name: &str, topic: &str, partitions: u8) -> Arc<Self> {
+        Arc::new(Self {
+            name: name.to_owned(),
+            topic: topic.to_owned(),
+            partitions,
+            committed: watch::Sender::default(),
+        })
+    }
+
+    /// Waits until every partition has a higher commit than at the time of this call.
+    pub async fn wait_for_commits(&self) {
+        let mut committed = self.committed.subscribe();
+        let before = committed.borrow().clone();
+        let has_advanced = |now: &BTreeMap<u8, i64>| {
+            (0..self.partitions).all(|partition| before.get(&partition) < now.get(&partition))
+        };
+        // The sender is in `self`, so the channel stays open.
+        let _ = committed.wait_for(has_advanced).await;
+    }
+
+    /// Fails unless the cluster returns the last acknowledged commits, or newer ones.
+    pub async fn check_offsets(&self, client: &Client) -> Result<(), String> {
+        let committed = self.committed.borrow().clone();
+        let fetched = client.group_offsets(&self.name).await;
+        let fetched = fetched.map_err(|error| error.to_string())?;
+        committed.keys().try_for_each(|&partition| {
+            let key = (self.topic.clone(), PartitionId::new(partition.into()));
+            let found = fetched.get(&key).map_or(-1, |offset| offset.get());
+            self.check_offset(partition, found, &committed)
+        })
+    }
+
+    fn check_offset(
+        &self,
+        partition: u8,
+        found: i64,
+        committed: &BTreeMap<u8, i64>,
+    ) -> Result<(), String> {
+        let Self { name, topic, .. } = self;
+        match committed.get(&partition).copied().unwrap_or(-1) {
+            expected if found >= expected => Ok(()),
+            expected => Err(format!(
+                "group {name} committed offset {expected} of {topic}-{partition}, but OffsetFetch returns {found}"
+            )),
+        }
+    }
+}
+
+/// A member's partitions in one generation.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Assignment {
+    /// The generation id.
+    pub generation: i32,
+    /// Empty while the member has no coordinator.
+    pub partitions: BTreeSet<u8>,
+}
+
+/// What a member needs to consume its partitions.
+#[derive(Clone)]
+pub struct Consumer {
+    /// Fetches the records.
+    pub client: Client,
+    /// The group's topic and its history.
+    pub workload: Workload,
+    /// The member's process in the history.
+    pub process: u32,
+}
+
+/// A running member.
+#[derive(Debug)]
+pub struct Member {
+    /// Its current assignment.
+    pub assignment: watch::Receiver<Assignment>,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<Result<(), String>>,
+}
+
+impl Member {
+    /// Starts a member that only counts. It sends FindCoordinator to these addresses in turn.
+    pub fn start(group: &Arc<Group>, addresses: Vec<String>, options: ConnectionOptions) -> Self {
+        Self::spawn(group, addresses, options, None)
+    }
+
+    /// Starts a member that consumes, and commits what it has read.
+    pub fn start_consuming(
+        group: &Arc<Group>,
+        addresses: Vec<String>,
+        options: ConnectionOptions,
+        consumer: Consumer,
+    ) -> Self {
+        Self::spawn(group, addresses, options, Some(consumer))
+    }
+
+    fn spawn(
+        group: &Arc<Group>,
+        addresses: Vec<String>,
+        options: ConnectionOptions,
+        consumer: Option<Consumer>,
+    ) -> Self {
+        let (sender, assignment) = watch::channel(Assignment::default());
+        let stop = watch::Sender::new(false);
+        let session = Session {
+            group: Arc::clone(group),
+            addresses,
+            options,
+            consumer,
+            assignment: sender,
+            stop: stop.subscribe(),
+            member_id: String::new(),
+        };
+        Self {
+            assignment,
+            stop,
+            task: tokio::spawn(session.run()),
+        }
+    }
+
+    /// Leaves the group. Fails if the member had stopped on an error.
+    pub async fn leave(self) -> Result<(), String> {
+        self.stop.send_replace(true);
+        self.task.await.map_err(|error| error.to_string())?
+    }
+}

@@ -1,0 +1,187 @@
+//! Collects the history of a run from concurrent clients, on a real or a simulated clock.
+//!
+//! Keeps: timestamps increase strictly, so two operations never begin at the same time.
+
+use std::fmt::{self, Display};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use chronik_io::Clock;
+use tokio::sync::watch;
+
+use crate::history::{Entry, History, Operation, Outcome, Process};
+
+/// Cheap to clone; all clones write to the same history.
+#[derive(Clone)]
+pub struct Recorder(Arc<Shared>);
+
+struct Shared {
+    now: Box<dyn Fn() -> Duration + Send + Sync>,
+    state: Mutex<State>,
+    /// The number of acknowledged records.
+    acknowledged: watch::Sender<usize>,
+}
+
+#[derive(Default)]
+struct State {
+    history: History,
+    violations: Vec<String>,
+    last_stamp: u64,
+}
+
+impl Recorder {
+    /// A recorder on the machine's monotonic clock.
+    pub fn real_time() -> Self {
+        let clock = Clock::real();
+        Self::with_clock(move || Duration::from_nanos(clock.now().as_nanos()))
+    }
+
+    /// A recorder on any clock; `now` returns the time since the run began.
+    pub fn with_clock(now: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Shared {
+            now: Box::new(now),
+            state: Mutex::default(),
+            acknowledged: watch::Sender::new(0),
+        }))
+    }
+
+    /// A new timestamp, for the start of an operation.
+    pub fn stamp(&self) -> u64 {
+        self.stamp_in(&mut self.lock())
+    }
+
+    /// Records an operation that ends now.
+    pub fn ended(&self, process: u32, invoked_ns: u64, outcome: Outcome, operation: Operation) {
+        let mut state = self.lock();
+        let entry = Entry {
+            process: Process(process),
+            invoked_ns,
+            returned_ns: self.stamp_in(&mut state),
+            outcome,
+            operation,
+        };
+        let is_acknowledgement = is_acknowledgement(&entry);
+        state.history.entries.push(entry);
+        // Waiters lock the state while they hold the channel's lock.
+        drop(state);
+        if is_acknowledgement {
+            self.0.acknowledged.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Records a broken guarantee that the history does not show.
+    pub fn violation(&self, what: impl Display) {
+        self.lock().violations.push(what.to_string());
+    }
+
+    /// Records that every partition was read to its end.
+    pub fn read_to_the_end(&self) {
+        self.lock().history.read_to_the_end = true;
+    }
+
+    /// The number of acknowledged records so far.
+    pub fn acknowledged(&self) -> usize {
+        *self.0.acknowledged.borrow()
+    }
+
+    /// Waits until `more` further records are acknowledged.
+    pub async fn wait_for_acknowledgements(&self, more: usize) {
+        let target = self.acknowledged() + more;
+        let mut acknowledged = self.0.acknowledged.subscribe();
+        // The sender is in `self`, so the channel stays open.
+        let _ = acknowledged.wait_for(|count| *count >= target).await;
+    }
+
+    /// Waits until the entries satisfy a condition, which is checked after acknowledgements.
+    pub async fn wait_for(&self, condition: impl Fn(&[Entry]) -> bool) {
+        let mut acknowledged = self.0.acknowledged.subscribe();
+        let holds = |_: &usize| condition(&self.lock().history.entries);
+        let _ = acknowledged.wait_for(holds).await;
+    }
+
+    /// The longest time between two consecutive acknowledgements.
+    pub fn longest_gap(&self) -> Duration {
+        let state = self.lock();
+        let entries = state.history.entries.iter();
+        let acknowledged = entries.filter(|entry| is_acknowledgement(entry));
+        let times: Vec<u64> = acknowledged.map(|entry| entry.returned_ns).collect();
+        let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
+        Duration::from_nanos(gaps.max().unwrap_or(0))
+    }
+
+    /// The recorded violations, followed by the anomalies that the checker finds in the history.
+    pub fn check(&self) -> Vec<String> {
+        let state = self.lock();
+        let anomalies = crate::check(&state.history);
+        let anomalies = anomalies.iter().map(ToString::to_string);
+        state.violations.iter().cloned().chain(anomalies).collect()
+    }
+
+    /// Takes the history and the recorded violations, and leaves the recorder empty.
+    pub fn take(&self) -> (History, Vec<String>) {
+        let state = std::mem::take(&mut *self.lock());
+        (state.history, state.violations)
+    }
+
+    fn stamp_in(&self, state: &mut State) -> u64 {
+        let now = u64::try_from((self.0.now)().as_nanos()).unwrap_or(u64::MAX);
+        state.last_stamp = now.max(state.last_stamp + 1);
+        state.last_stamp
+    }
+
+    /// The history of a run in which a client panicked is still reported.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let state = self.0.state.lock();
+        state.unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+}
+
+impl fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recorder").finish_non_exhaustive()
+    }
+}
+
+fn is_acknowledgement(entry: &Entry) -> bool {
+    entry.outcome == Outcome::Ok && matches!(entry.operation, Operation::Produce { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+    use crate::history::{TopicPartition, Value};
+
+    #[test]
+    fn timestamps_increase_while_the_clock_stands_still() {
+        let recorder = Recorder::with_clock(|| Duration::from_nanos(7));
+        assert_eq!([recorder.stamp(), recorder.stamp()], [7, 8]);
+    }
+
+    #[test]
+    fn only_acknowledged_records_count_and_end_a_gap() {
+        let seconds = Arc::new(AtomicU64::new(0));
+        let clock = Arc::clone(&seconds);
+        let now = move || Duration::from_secs(clock.load(Ordering::Relaxed));
+        let recorder = Recorder::with_clock(now);
+        for (at, outcome) in [(1, Outcome::Ok), (3, Outcome::Unknown), (6, Outcome::Ok)] {
+            let invoked = recorder.stamp();
+            seconds.store(at, Ordering::Relaxed);
+            let produce = Operation::Produce {
+                at: TopicPartition {
+                    topic: "t".to_owned(),
+                    partition: 0,
+                },
+                value: Value(at),
+                offset: None,
+                transaction: None,
+            };
+            recorder.ended(1, invoked, outcome, produce);
+        }
+        assert_eq!(recorder.acknowledged(), 2);
+        assert_eq!(recorder.longest_gap(), Duration::from_secs(5));
+        recorder.violation("damaged");
+        assert_eq!(recorder.check(), ["damaged"]);
+    }
+}

@@ -1,0 +1,165 @@
+//! Producers and readers on one topic that record every send and every record read.
+//!
+//! Each value follows from its process and a sequence number, so readers can verify every byte.
+//! Absent: timeouts and faults. The caller chooses the clients' options and bounds every wait.
+
+mod reader;
+
+use std::time::Duration;
+
+use chronik_client::{Delivered, Producer, ProducerRecord, SendError};
+use chronik_types::PartitionId;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub use self::reader::Reader;
+use crate::Recorder;
+use crate::content::{content, now};
+use crate::history::{Entry, Operation, Outcome, TopicPartition, Value};
+
+/// A topic under test and its history. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Workload {
+    /// Has the history.
+    pub recorder: Recorder,
+    /// The topic's name.
+    pub topic: String,
+    partitions: i32,
+}
+
+/// How one producer writes.
+#[derive(Clone, Copy, Debug)]
+pub struct Writer {
+    /// Its process in the history.
+    pub process: u32,
+    /// The pause after each record. With zero it writes as fast as its buffer drains.
+    pub interval: Duration,
+    /// Values vary in size up to this.
+    pub value_bytes_max: u64,
+}
+
+impl Workload {
+    /// A workload on an existing topic, recorded in real time.
+    pub fn new(topic: &str, partitions: i32) -> Self {
+        Self {
+            recorder: Recorder::real_time(),
+            topic: topic.to_owned(),
+            partitions,
+        }
+    }
+
+    /// All partitions of the topic.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (0..self.partitions).map(PartitionId::new)
+    }
+
+    /// A partition as the history names it.
+    pub fn at(&self, partition: PartitionId) -> TopicPartition {
+        TopicPartition {
+            topic: self.topic.clone(),
+            partition: partition.get().unsigned_abs(),
+        }
+    }
+
+    /// Writes to all partitions in turn until `stop` is true, then waits for every result. Returns
+    /// the errors of the records that were not acknowledged.
+    pub async fn write(
+        self,
+        producer: Producer,
+        writer: Writer,
+        stop: watch::Receiver<bool>,
+    ) -> Vec<SendError> {
+        let (mut pending, mut errors) = (JoinSet::new(), Vec::new());
+        for (number, partition) in (0..).zip((0..self.partitions).cycle()) {
+            if *stop.borrow() {
+                break;
+            }
+            let partition = PartitionId::new(partition);
+            pending.spawn(self.send(&producer, writer, partition, number).await);
+            while let Some(result) = pending.try_join_next() {
+                errors.extend(result.expect("recording a result does not panic").err());
+            }
+            if !writer.interval.is_zero() {
+                tokio::time::sleep(writer.interval).await;
+            }
+        }
+        let results = pending.join_all().await;
+        errors.extend(results.into_iter().filter_map(Result::err));
+        errors
+    }
+
+    /// Queues one record. The returned future records and returns its result.
+    pub async fn send(
+        &self,
+        producer: &Producer,
+        writer: Writer,
+        partition: PartitionId,
+        number: u64,
+    ) -> impl Future<Output = Result<Delivered, SendError>> + Send + use<> {
+        let (recorder, at) = (self.recorder.clone(), self.at(partition));
+        let invoked = recorder.stamp();
+        let bytes = (number * 337) % (writer.value_bytes_max + 1);
+        let record = ProducerRecord {
+            timestamp: now(),
+            value: Some(content(writer.process, number, bytes as usize).into()),
+            ..ProducerRecord::default()
+        };
+        let queued = producer.send(&self.topic, Some(partition), record).await;
+        async move {
+            let result = match queued {
+                Ok(delivery) => delivery.await,
+                Err(cause) => Err(SendError {
+                    cause,
+                    maybe_written: false,
+                }),
+            };
+            let (outcome, operation) = produced(at, value(writer.process, number), &result);
+            recorder.ended(writer.process, invoked, outcome, operation);
+            result
+        }
+    }
+
+    /// Waits until every partition has acknowledged a record that was sent after this call.
+    pub async fn wait_for_every_partition(&self) {
+        let since = self.recorder.stamp();
+        let has_new_record = |entries: &[Entry], partition: TopicPartition| {
+            let newest_first = entries.iter().rev();
+            let mut recent = newest_first.take_while(|entry| entry.returned_ns > since);
+            recent.any(|entry| {
+                let is_new = entry.invoked_ns > since && entry.outcome == Outcome::Ok;
+                is_new
+                    && matches!(&entry.operation, Operation::Produce { at, .. } if *at == partition)
+            })
+        };
+        let all = |entries: &[Entry]| {
+            self.partitions()
+                .all(|partition| has_new_record(entries, self.at(partition)))
+        };
+        self.recorder.wait_for(all).await;
+    }
+}
+
+/// The name in the history of a process's record with this sequence number.
+pub fn value(process: u32, number: u64) -> Value {
+    Value(u64::from(process) << 40 | number)
+}
+
+/// The result of a send in the terms of the history.
+pub fn produced(
+    at: TopicPartition,
+    value: Value,
+    result: &Result<Delivered, SendError>,
+) -> (Outcome, Operation) {
+    let (outcome, offset) = match result {
+        Ok(delivered) => (Outcome::Ok, delivered.offset),
+        Err(error) if error.maybe_written => (Outcome::Unknown, None),
+        Err(_) => (Outcome::Fail, None),
+    };
+    let operation = Operation::Produce {
+        at,
+        value,
+        offset: offset.map(|offset| offset.get().unsigned_abs()),
+        transaction: None,
+    };
+    (outcome, operation)
+}

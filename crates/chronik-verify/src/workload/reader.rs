@@ -1,0 +1,112 @@
+//! Reads partitions of a workload's topic and records every record.
+//!
+//! A workload deletes nothing and its cluster always recovers, so a failed read is a violation.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{
+    Client, ClientError, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
+};
+use chronik_types::{Offset, PartitionId};
+use tokio::sync::watch;
+
+use super::{Workload, value};
+use crate::content::identify;
+use crate::history::{Isolation, Operation, Outcome, Read};
+
+/// One consumer process of the history.
+pub struct Reader {
+    fetcher: Fetcher,
+    workload: Workload,
+    process: u32,
+    /// The start offsets of the partitions from which nothing was read yet.
+    starts: BTreeMap<PartitionId, Offset>,
+}
+
+impl Reader {
+    /// A reader of all partitions from offset 0.
+    pub async fn from_beginning(
+        client: Client,
+        workload: &Workload,
+        process: u32,
+        stop: Stop,
+    ) -> Result<Self, ClientError> {
+        let ranges = workload.partitions().map(|id| (id, Offset::ZERO, stop));
+        Self::open(client, workload, process, ranges.collect()).await
+    }
+
+    /// A reader of some partitions, each from an offset.
+    pub async fn open(
+        client: Client,
+        workload: &Workload,
+        process: u32,
+        ranges: Vec<(PartitionId, Offset, Stop)>,
+    ) -> Result<Self, ClientError> {
+        let starts = ranges.iter().map(|(id, start, _)| (*id, *start)).collect();
+        let range = |(partition, start, stop)| PartitionRange {
+            topic: workload.topic.clone(),
+            partition,
+            start: Start::Offset(start),
+            stop,
+        };
+        let ranges: Vec<_> = ranges.into_iter().map(range).collect();
+        let options = FetcherOptions {
+            max_wait: Duration::from_millis(200),
+            ..FetcherOptions::default()
+        };
+        Ok(Self {
+            fetcher: Fetcher::open(client, &ranges, options).await?,
+            workload: workload.clone(),
+            process,
+            starts,
+        })
+    }
+
+    /// Reads until `stop` is true.
+    pub async fn follow(mut self, mut stop: watch::Receiver<bool>) {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = async { while self.next().await.is_some() {} } => {}
+        }
+    }
+
+    /// Reads to the end of its ranges.
+    pub async fn finish(mut self) {
+        while self.next().await.is_some() {}
+    }
+
+    /// Reads and records one record; `None` at the end and after an error. Cancel safe.
+    pub async fn next(&mut self) -> Option<FetchedRecord> {
+        let invoked = self.workload.recorder.stamp();
+        match self.fetcher.next().await {
+            Ok(record) => record.inspect(|record| self.record(invoked, record)),
+            Err(error) => {
+                let text = format!("process {} cannot read: {error}", self.process);
+                self.workload.recorder.violation(text);
+                None
+            }
+        }
+    }
+
+    fn record(&mut self, invoked: u64, record: &FetchedRecord) {
+        let recorder = &self.workload.recorder;
+        let at = self.workload.at(record.partition);
+        let offset = record.offset.get().unsigned_abs();
+        let Some((process, number)) = record.value.as_deref().and_then(identify) else {
+            return recorder.violation(format!("the record at {at} offset {offset} is corrupt"));
+        };
+        let start = self.starts.remove(&record.partition);
+        let poll = Operation::Poll {
+            at,
+            sought: start.map(|start| start.get().unsigned_abs()),
+            isolation: Isolation::ReadUncommitted,
+            reads: vec![Read {
+                offset,
+                value: value(process, number),
+            }],
+        };
+        recorder.ended(self.process, invoked, Outcome::Ok, poll);
+    }
+}

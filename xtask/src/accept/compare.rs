@@ -1,0 +1,86 @@
+//! `cargo xtask compare`: builds what the acceptance run `compare` needs, and starts it.
+
+use super::{COMPARE, runs, write_results};
+use crate::process::{built, cargo, run_shown_to_end, tail, target};
+use crate::{rdkafka, setup};
+use std::path::PathBuf;
+
+#[derive(clap::Args, Default)]
+pub(crate) struct Compare {
+    /// Three pairs and a short warm-up, within 20 minutes; too few for a claim
+    #[arg(long)]
+    quick: bool,
+    /// Measure only this: produce (and catch-up), latency, tail or compaction; may be repeated. The
+    /// page keeps its other sections
+    #[arg(long, value_name = "WORKLOAD")]
+    only: Vec<String>,
+    /// Pairs of runs after the discarded first pair
+    #[arg(long)]
+    pairs: Option<usize>,
+    /// Records of 1 KiB in a produce run; compaction uses at most a million
+    #[arg(long)]
+    records: Option<u64>,
+    /// Records of 1 KiB that warm up each broker
+    #[arg(long)]
+    warmup_records: Option<u64>,
+    /// Measured seconds of a latency run; 22 give 100,000 samples
+    #[arg(long)]
+    seconds: Option<f64>,
+    /// Do not fill the page cache before a run. For trials: kernel times are then unreliable
+    #[arg(long)]
+    no_fill: bool,
+    /// The binary to measure, instead of this checkout's release build
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// The page to write [default: target/accept/compare.md]
+    #[arg(long)]
+    page: Option<PathBuf>,
+}
+
+impl Compare {
+    /// The full form, of these workloads or of all.
+    pub(super) fn of(only: &[String]) -> Self {
+        Self {
+            only: only.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    /// The options that are passed on unchanged.
+    fn forwarded(&self) -> Vec<String> {
+        let flags = [
+            self.quick.then(|| "--quick".to_owned()),
+            self.no_fill.then(|| "--no-fill".to_owned()),
+            self.pairs.map(|n| format!("--pairs={n}")),
+            self.records.map(|n| format!("--records={n}")),
+            self.warmup_records.map(|n| format!("--warmup-records={n}")),
+            self.seconds.map(|n| format!("--seconds={n}")),
+        ];
+        let only = self.only.iter().map(|name| format!("--only={name}"));
+        flags.into_iter().flatten().chain(only).collect()
+    }
+}
+
+pub(crate) fn run_compare(args: &Compare) -> Result<(), String> {
+    let binary = match &args.binary {
+        Some(binary) => binary.clone(),
+        None => {
+            run_shown_to_end(&mut cargo([
+                "build",
+                "--release",
+                "--locked",
+                "-p",
+                "chronik",
+            ]))?;
+            built("release", "chronik")
+        }
+    };
+    // The load comes from the librdkafka client, so `accept` itself needs no optimisation.
+    run_shown_to_end(&mut cargo(["build", "--locked", "-p", "chronik-accept"]))?;
+    let log = target().join("accept/librdkafka.log");
+    let client = rdkafka::build(&log).map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))?;
+    let mut run = runs(COMPARE, "debug", Some(binary), "work-compare", Some(client))?;
+    write_results(&mut run, COMPARE, args.page.as_deref());
+    run.args(["--kafka-version", setup::KAFKA_VERSION]);
+    run_shown_to_end(run.args(args.forwarded()))
+}
