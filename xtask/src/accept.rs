@@ -5,11 +5,12 @@
 //! stage of `verify`: the same code with small counts, on the binary that the other tests use.
 
 mod compare;
+mod upgrade;
 
 pub(crate) use compare::{Compare, run_compare};
 
 use crate::process::{
-    build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end, succeeds,
+    build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end, succeeds, tail,
     target,
 };
 use crate::{kafka, rdkafka};
@@ -22,13 +23,17 @@ use std::time::Duration;
 const NAMES: &[&str] = &["node", "storage", CLUSTER];
 const COMPARE: &str = "compare";
 
+/// Has only one form, on debug binaries, and writes no page.
+const UPGRADE: &str = "upgrade";
+const UPGRADE_STEP_MAX: Duration = Duration::from_secs(1800);
+
 /// The run that starts other clients and another system, and cuts links.
 const CLUSTER: &str = "cluster";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Which run
-    #[arg(default_value = "node", value_parser = PossibleValuesParser::new([NAMES, &[COMPARE]].concat()))]
+    #[arg(default_value = "node", value_parser = PossibleValuesParser::new([NAMES, &[COMPARE, UPGRADE]].concat()))]
     name: String,
     /// Run this part alone; may be given several times
     #[arg(long, value_name = "PART")]
@@ -39,16 +44,19 @@ pub(crate) struct Args {
     /// Try the run itself: small counts, on a real Kafka. A run that it fails is wrong
     #[arg(long, conflicts_with = "again")]
     against_kafka: bool,
+    /// For `upgrade`: start from this binary instead of building the old commit
+    #[arg(long, value_name = "PATH", conflicts_with = "against_kafka")]
+    old_binary: Option<PathBuf>,
 }
 
 /// For a person: progress goes to standard error. An error when a target is missed.
 pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
-    if args.name == COMPARE && !args.against_kafka {
-        return run_compare(&Compare::of(&args.only));
-    }
-    let mut runs = match args.against_kafka {
-        true => on_kafka(args)?,
-        false => long(args)?,
+    let mut runs = match args.name.as_str() {
+        _ if args.against_kafka => on_kafka(args)?,
+        UPGRADE => upgrade_shown(args.old_binary.as_deref())?,
+        _ if args.old_binary.is_some() => return Err("--old-binary is for `upgrade`".to_owned()),
+        COMPARE => return run_compare(&Compare::of(&args.only)),
+        _ => long(args)?,
     };
     for part in &args.only {
         runs.args(["--only", part]);
@@ -101,10 +109,7 @@ fn librdkafka(name: &str) -> Option<PathBuf> {
 
 /// The stage of `verify`.
 pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
-    let runs_themselves = cargo(["build", "--locked", "-p", "chronik-accept"]);
-    for mut build in [build_tested(), runs_themselves] {
-        run_logged(&mut build, log, deadline)?;
-    }
+    run_logged(&mut build_tested(), log, deadline)?;
     let mut results = Vec::new();
     for name in NAMES {
         let mut runs = runs(name, "debug", None, "work-short", librdkafka(name))?;
@@ -113,6 +118,34 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     }
     // One that fails does not keep the others from running.
     results.into_iter().collect()
+}
+
+/// The stage of `verify --full`: a rolling upgrade from the old commit. Each step gets `deadline`.
+#[allow(dead_code)]
+pub(crate) fn run_upgrade(log: &Path, deadline: Duration) -> Result<(), String> {
+    run_logged(&mut upgrade(None, log, deadline)?, log, deadline)
+}
+
+fn upgrade_shown(old_binary: Option<&Path>) -> Result<Command, String> {
+    let log = target().join("accept/upgrade-build.log");
+    let _ = std::fs::remove_file(&log);
+    eprintln!("building; the log is {}", log.display());
+    upgrade(old_binary, &log, UPGRADE_STEP_MAX)
+        .map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))
+}
+
+/// Builds both binaries; returns the command that upgrades a cluster from one to the other.
+fn upgrade(old_binary: Option<&Path>, log: &Path, deadline: Duration) -> Result<Command, String> {
+    let old = match old_binary {
+        Some(path) => path
+            .canonicalize()
+            .map_err(|e| format!("{}: {e}", path.display()))?,
+        None => upgrade::old_binary(log, deadline)?,
+    };
+    run_logged(&mut build_tested(), log, deadline)?;
+    let mut run = runs(UPGRADE, "debug", None, "work-upgrade", None)?;
+    run.args(["--short", "--old-chronik"]).arg(old);
+    Ok(run)
 }
 
 /// The `accept` program of a profile, on that profile's node unless `binary` is given. It empties its

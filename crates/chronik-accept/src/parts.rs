@@ -15,6 +15,7 @@ mod recovery;
 mod rest;
 mod restart;
 mod start;
+mod upgrade;
 mod windows;
 
 use std::time::Duration;
@@ -55,6 +56,12 @@ pub const RUNS: &[Run] = &[
         of: "a cluster of three nodes",
         notes: cluster::NOTES,
         parts: cluster::PARTS,
+    },
+    Run {
+        name: "upgrade",
+        of: "a rolling upgrade",
+        notes: "",
+        parts: upgrade::PARTS,
     },
 ];
 

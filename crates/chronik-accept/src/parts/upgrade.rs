@@ -1,0 +1,264 @@
+//! A rolling upgrade: three nodes of an older binary are replaced one at a time, under load.
+//!
+//! Each node is stopped with SIGTERM and started again with the new binary on the same directory.
+//! After every step the cluster must acknowledge writes to all partitions, accept commits and create
+//! a topic. Preferred leaders are restored first, so that in a mixed cluster each version both leads
+//! and follows the other. At the end everything is read back and the history is checked.
+//!
+//! Absent: downgrades, and raising feature levels after the upgrade.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{
+    Client, ConfigChange, ConfigSource, ConnectionOptions, GroupOffsets, IfMissing, NewTopic,
+};
+use chronik_types::{Offset, PartitionId};
+use chronik_verify::Workload;
+use chronik_verify::group::{Consumer, Group, Member};
+
+use super::Part;
+use crate::cluster::{Cluster, NODES, System, View, index};
+use crate::judge::judge;
+use crate::load::{Load, connect, in_time};
+use crate::setup::{NODE_TIMEOUT, block_on, progress};
+use crate::{Failure, Outcome, Setup, Size};
+
+pub(super) const PARTS: &[Part] = &[Part {
+    name: "upgrade",
+    about: "a rolling upgrade from an older binary, under load",
+    run,
+}];
+
+const TOPIC: &str = "upgrade";
+const PARTITIONS: u8 = 6;
+
+/// The pause of each producer after a record.
+const WRITE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The acknowledgements that each phase needs.
+const RECORDS_PER_PHASE: usize = 1000;
+
+/// The group members' processes in the history.
+const MEMBERS: [u32; 2] = [21, 22];
+
+/// Has no members, so its offsets must stay exactly as the old binary stored them.
+const IDLE_GROUP: &str = "idle";
+
+fn run(setup: &Setup, _: Size) -> Result<Outcome, Failure> {
+    let old = setup.old_chronik.as_deref();
+    let old = old.ok_or_else(|| Failure::new("the upgrade needs --old-chronik"))?;
+    block_on(upgrade(setup, old))
+}
+
+async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
+    let mut cluster = Cluster::of(setup, System::Chronik, "upgrade")?;
+    for id in NODES {
+        cluster.nodes.launcher_mut(index(id)).binary(old);
+    }
+    cluster.nodes.start_all()?;
+    cluster.nodes.wait_healthy(old, NODE_TIMEOUT)?;
+    cluster.create(TOPIC, PARTITIONS.into()).await?;
+    let client = connect(&cluster.bootstrap()).await?;
+    let idle = GroupOffsets::from([((TOPIC.to_owned(), PartitionId::new(1)), Offset::new(7))]);
+    client.set_group_offsets(IDLE_GROUP, &idle).await?;
+    let clients = Clients::start(&cluster.bootstrap()).await?;
+
+    let mut outcome = Outcome::default();
+    let mut topics = Topics::new();
+    let rolled = roll(setup, &mut cluster, &clients, &mut topics, &mut outcome).await;
+    rolled.map_err(|failure| {
+        let violation = clients.workload.recorder.check().into_iter().next();
+        let violation = violation.map(|first| format!("; first violation: {first}"));
+        let hint = cluster.log_hint();
+        Failure::new(format!(
+            "{failure}{}; {hint}",
+            violation.unwrap_or_default()
+        ))
+    })?;
+    let (workload, group) = clients.stop().await?;
+
+    let keep = setup.work.join("upgrade-history.jsonl");
+    let judgement = judge(&cluster.bootstrap(), &workload, &keep).await?;
+    outcome.judge(
+        "records read back after the upgrade",
+        "all acknowledged; none lost, reordered or duplicated",
+        judgement.summary(),
+        judgement.broken.is_empty() && judgement.unacknowledged == 0,
+    );
+    let client = connect(&cluster.bootstrap()).await?;
+    let mut lost = Vec::from_iter(group.check_offsets(&client).await.err());
+    let found = client.group_offsets(IDLE_GROUP).await?;
+    lost.extend((found != idle).then(|| format!("{IDLE_GROUP} has {found:?}, not {idle:?}")));
+    judge_unchanged(&mut outcome, "committed offsets of 2 groups", &lost);
+    let what = format!("ids, replicas and configs of {} topics", topics.len());
+    judge_unchanged(&mut outcome, &what, &changed(&client, &topics).await);
+    Ok(outcome)
+}
+
+/// Replaces the nodes, and checks each phase from "all old" to "all new".
+async fn roll(
+    setup: &Setup,
+    cluster: &mut Cluster,
+    clients: &Clients,
+    topics: &mut Topics,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let client = connect(&cluster.bootstrap()).await?;
+    topics.insert(TOPIC.to_owned(), describe(&client, TOPIC).await?);
+    for upgraded in 0..=NODES.len() {
+        if let Some(&id) = NODES[..upgraded].last() {
+            cluster.terminate(id)?;
+            let phase = format!("node {id} stopped");
+            clients.check_progress(&phase, outcome).await?;
+            let new = setup.chronik();
+            cluster.nodes.launcher_mut(index(id)).binary(new);
+            cluster.nodes.start(index(id))?;
+            cluster.nodes.wait_healthy(new, NODE_TIMEOUT)?;
+        }
+        restore_leaders(cluster, &client).await?;
+        let name = format!("created-with-{upgraded}-upgraded");
+        create_configured(cluster, &client, &name).await?;
+        topics.insert(name.clone(), describe(&client, &name).await?);
+        let phase = format!("{upgraded} of 3 nodes upgraded");
+        clients.check_progress(&phase, outcome).await?;
+    }
+    Ok(())
+}
+
+/// Elects preferred leaders, and waits until every node leads a partition of the topic.
+async fn restore_leaders(cluster: &Cluster, client: &Client) -> Result<(), Failure> {
+    cluster.whole().await?;
+    client.elect_leaders(false, None).await?;
+    let leads = |view: &View, id| (0..PARTITIONS).any(|p| view.leader(TOPIC, p.into()) == Some(id));
+    let all_lead = |view: &View| NODES.iter().all(|id| leads(view, *id));
+    let what = "every node leads a partition";
+    cluster
+        .until(what, |views| views.iter().all(all_lead))
+        .await?;
+    Ok(())
+}
+
+/// The producers, a reader and a consumer group.
+struct Clients {
+    load: Load,
+    workload: Workload,
+    group: Arc<Group>,
+    members: Vec<Member>,
+}
+
+impl Clients {
+    async fn start(bootstrap: &str) -> Result<Self, Failure> {
+        let workload = Workload::new(TOPIC, PARTITIONS.into());
+        let load = Load::start_on(bootstrap, workload.clone(), WRITE_INTERVAL).await?;
+        let group = Group::new("consumers", TOPIC, PARTITIONS);
+        let mut members = Vec::new();
+        for process in MEMBERS {
+            let consumer = Consumer {
+                client: connect(bootstrap).await?,
+                workload: workload.clone(),
+                process,
+            };
+            let addresses = bootstrap.split(',').map(str::to_owned).collect();
+            let options = ConnectionOptions::default();
+            members.push(Member::start_consuming(
+                &group, addresses, options, consumer,
+            ));
+        }
+        Ok(Self {
+            load,
+            workload,
+            group,
+            members,
+        })
+    }
+
+    /// Fails unless every partition acknowledges new records and gets a higher committed offset.
+    async fn check_progress(&self, phase: &str, outcome: &mut Outcome) -> Result<(), Failure> {
+        let recorder = &self.workload.recorder;
+        let before = recorder.acknowledged();
+        let written = async {
+            self.workload.wait_for_every_partition().await;
+            recorder.wait_for_acknowledgements(RECORDS_PER_PHASE).await;
+        };
+        in_time(&format!("acknowledged writes with {phase}"), written).await?;
+        let committed = self.group.wait_for_commits();
+        in_time(&format!("offset commits with {phase}"), committed).await?;
+        progress(format_args!("upgrade: {phase}"));
+        let acknowledged = recorder.acknowledged() - before;
+        outcome.judge(
+            phase,
+            "writes and commits succeed on every partition",
+            format!("{acknowledged} records acknowledged"),
+            acknowledged >= RECORDS_PER_PHASE,
+        );
+        Ok(())
+    }
+
+    async fn stop(self) -> Result<(Workload, Arc<Group>), Failure> {
+        for member in self.members {
+            let left = in_time("a member to leave its group", member.leave()).await?;
+            left.map_err(Failure::new)?;
+        }
+        Ok((self.load.finish().await?, self.group))
+    }
+}
+
+/// By topic name, what an upgrade must not change: see [`describe`].
+type Topics = BTreeMap<String, String>;
+
+/// Creates a topic with one config, and sets another afterwards: these are different records of the
+/// metadata log.
+async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Result<(), Failure> {
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(2),
+        replication_factor: Some(3),
+        configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
+    };
+    client.create_topic(&topic).await?;
+    cluster.known(name, 2).await?;
+    let retention = ConfigChange::Set("retention.ms".to_owned(), "86400001".to_owned());
+    client.alter_topic_configs(name, &[retention]).await?;
+    // The node that serves DescribeConfigs may apply the change a moment later.
+    let visible = async {
+        while !describe(client, name).await?.contains("86400001") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
+    };
+    in_time("a changed topic config", visible).await?
+}
+
+/// A topic's id, its replicas and the configs that are set on it. Defaults may change in a release.
+async fn describe(client: &Client, name: &str) -> Result<String, Failure> {
+    let topic = client.topic(name, IfMissing::Fail).await?;
+    let replicas: Vec<_> = topic.partitions.values().map(|p| &p.replicas).collect();
+    let configs = client.describe_topic_configs(name).await?.into_iter();
+    let own = configs.filter(|config| config.source == ConfigSource::Topic);
+    let own: BTreeMap<_, _> = own.map(|config| (config.name, config.value)).collect();
+    Ok(format!("id {:?}, replicas {replicas:?}, {own:?}", topic.id))
+}
+
+/// The topics that are gone or differ from their earlier description.
+async fn changed(client: &Client, topics: &Topics) -> Vec<String> {
+    let mut changed = Vec::new();
+    for (name, before) in topics {
+        match describe(client, name).await {
+            Ok(after) if after == *before => {}
+            Ok(after) => changed.push(format!("{name} had {before}, now {after}")),
+            Err(failure) => changed.push(format!("{name}: {failure}")),
+        }
+    }
+    changed
+}
+
+fn judge_unchanged(outcome: &mut Outcome, what: &str, differences: &[String]) {
+    let measured = match differences {
+        [] => "preserved".to_owned(),
+        _ => differences.join("; "),
+    };
+    outcome.judge(what, "preserved", measured, differences.is_empty());
+}
