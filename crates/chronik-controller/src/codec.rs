@@ -43,11 +43,11 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated => f.write_str("the bytes end too early"),
-            Self::Trailing { bytes } => write!(f, "{bytes} bytes are left over"),
+            Self::Truncated => f.write_str("unexpected end of data"),
+            Self::Trailing { bytes } => write!(f, "{bytes} trailing bytes"),
             Self::UnknownKind { what, kind } => write!(
                 f,
-                "{what} kind {kind} is not known to this version of Chronik"
+                "{what} type {kind} is unknown to this version of Chronik"
             ),
             Self::UnsupportedVersion {
                 what,
@@ -55,9 +55,9 @@ impl fmt::Display for DecodeError {
                 newest,
             } => write!(
                 f,
-                "{what} has version {version}, and this version of Chronik reads up to {newest}"
+                "{what} has version {version}, but this version of Chronik supports only up to {newest}"
             ),
-            Self::Invalid { what } => write!(f, "{what} is not valid"),
+            Self::Invalid { what } => write!(f, "invalid {what}"),
         }
     }
 }
@@ -124,7 +124,7 @@ impl Writer {
 
     /// How many elements follow.
     pub fn count(&mut self, count: usize) {
-        self.u32(u32::try_from(count).expect("no list of ours has 2^32 elements"));
+        self.u32(u32::try_from(count).expect("no list has 2^32 elements"));
     }
 
     /// A length and UTF-8.
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(DecodeError::Invalid { what: "a boolean" }),
+            _ => Err(DecodeError::Invalid { what: "boolean" }),
         }
     }
 
@@ -255,7 +255,7 @@ impl<'a> Reader<'a> {
         let bytes = self.take(len)?;
         std::str::from_utf8(bytes)
             .map(str::to_owned)
-            .map_err(|_| DecodeError::Invalid { what: "a string" })
+            .map_err(|_| DecodeError::Invalid { what: "string" })
     }
 
     /// Whether there is a value, and the value.

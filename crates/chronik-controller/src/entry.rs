@@ -36,7 +36,7 @@ impl fmt::Display for EntryTooLarge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "a metadata entry of {} bytes is larger than {}",
+            "a metadata entry of {} bytes exceeds the limit of {}",
             self.bytes,
             MetadataEntry::MAX_LEN
         )
@@ -105,7 +105,7 @@ impl MetadataEntry {
         r.end()?;
         if decided_on.is_none() && !records.is_empty() {
             return Err(DecodeError::Invalid {
-                what: "a barrier with records",
+                what: "barrier entry: it has records",
             });
         }
         Ok(Self {

@@ -599,7 +599,7 @@ impl ConfigResource {
             4 => Self::ClientMetrics(r.str()?),
             _ => {
                 return Err(DecodeError::Invalid {
-                    what: "a config resource",
+                    what: "config resource",
                 });
             }
         })
@@ -608,7 +608,7 @@ impl ConfigResource {
 
 pub(crate) fn read_topic_name(r: &mut Reader<'_>) -> Result<TopicName, DecodeError> {
     TopicName::new(&r.str()?).map_err(|_| DecodeError::Invalid {
-        what: "a topic name",
+        what: "topic name",
     })
 }
 
@@ -624,7 +624,7 @@ pub(crate) fn durability_from_number(number: u8) -> Result<Durability, DecodeErr
         0 => Ok(Durability::QuorumFsync),
         1 => Ok(Durability::QuorumMemory),
         _ => Err(DecodeError::Invalid {
-            what: "a durability class",
+            what: "durability",
         }),
     }
 }

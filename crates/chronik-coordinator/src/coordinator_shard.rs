@@ -56,7 +56,7 @@ pub trait CoordinatorShard: Sized + Send + 'static {
 
     /// The outcome of appending a decision's records; `Ok` if there were none. Gives the answers
     /// that there are now, in the order in which they may be sent.
-    #[must_use = "somebody waits for the answers"]
+    #[must_use = "clients are waiting for these responses"]
     fn finish(
         &mut self,
         now: Now,
@@ -76,7 +76,7 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     fn may_stay_warm(&self) -> bool;
 
     /// The shell no longer coordinates: gives the answers to everybody who waits.
-    #[must_use = "somebody waits for the answers"]
+    #[must_use = "clients are waiting for these responses"]
     fn unload(self) -> Vec<Answer<Self::Reply>>;
 
     /// Panics if an invariant of the state is broken. May read all of the state.

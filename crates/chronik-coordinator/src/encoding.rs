@@ -46,15 +46,15 @@ impl fmt::Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoKey => f.write_str("the record has no key"),
-            Self::UnknownType(record_type) => write!(f, "the record type {record_type} is unknown"),
+            Self::UnknownType(record_type) => write!(f, "unknown record type {record_type}"),
             Self::UnknownVersion {
                 record_type,
                 version,
             } => write!(
                 f,
-                "the value of record type {record_type} has the unknown version {version}"
+                "unknown value version {version} for record type {record_type}"
             ),
-            Self::Malformed(error) => write!(f, "the record is malformed: {error}"),
+            Self::Malformed(error) => write!(f, "malformed record: {error}"),
         }
     }
 }

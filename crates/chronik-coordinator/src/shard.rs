@@ -266,7 +266,7 @@ impl CoordinatorShard for GroupShard {
         if appended.is_ok() {
             for record in &records {
                 let replayed = self.replay(Some(&record.key), record.value.as_ref());
-                debug_assert!(replayed.is_ok(), "what we wrote can be read: {replayed:?}");
+                debug_assert!(replayed.is_ok(), "a record that this shard wrote must be readable: {replayed:?}");
             }
         }
         self.step(now, step, appended);
@@ -314,7 +314,7 @@ impl CoordinatorShard for GroupShard {
         assert!(self.shared.records.is_empty(), "a record was not taken");
         for (group, member) in self.shared.parked.values() {
             let view = self.groups.get(group);
-            assert!(view.is_some(), "{member} waits in {group}, which is gone");
+            assert!(view.is_some(), "{member} has a pending request in the deleted group {group}");
         }
     }
 

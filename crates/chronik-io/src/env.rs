@@ -171,7 +171,7 @@ pub enum ExitCode {
 }
 
 /// What an operator is told with [`ExitCode::DataDirectory`] where the directory has lost something.
-pub const MOVE_ASIDE: &str = "Move the data directory aside and start again: what other nodes have is copied from them; a lone node needs a copy of the directory";
+pub const MOVE_ASIDE: &str = "Move the data directory aside and restart: the node replicates its data from the other nodes. On a single node, restore a backup";
 
 /// Ends the node. Real: the process, at once, without destructors. Simulated: the host.
 #[derive(Clone)]

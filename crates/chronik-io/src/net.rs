@@ -141,7 +141,7 @@ fn split(addr: &str) -> io::Result<(&str, u16)> {
     let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
     match bracketed {
         Some(ip) if ip.parse::<std::net::Ipv6Addr>().is_ok() => Ok((ip, port)),
-        Some(_) => Err(invalid("not an IPv6 address in brackets")),
+        Some(_) => Err(invalid("the address in brackets is not an IPv6 address")),
         None if host.is_empty() => Err(invalid("no host in address")),
         None if host.contains(':') => Err(invalid("an IPv6 address needs brackets")),
         None => Ok((host, port)),

@@ -96,11 +96,11 @@ impl fmt::Display for OpenError {
             Self::File(error) => error.fmt(f),
             Self::NewerJournal { path, version } => write!(
                 f,
-                "{} has journal format {version}, which only a newer release reads",
+                "{} has journal format {version}, which this version cannot read; start a newer Chronik",
                 path.display()
             ),
             Self::DamagedJournal { path, reason } => {
-                write!(f, "{} is damaged: {reason}", path.display())
+                write!(f, "{} is corrupt: {reason}", path.display())
             }
         }
     }
@@ -147,18 +147,18 @@ impl From<FileError> for LogError {
 impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Exists(partition) => write!(f, "the log of {partition} exists"),
+            Self::Exists(partition) => write!(f, "the log of {partition} exists already"),
             Self::NameTaken(partition) => {
-                write!(f, "another topic holds the directory of {partition}")
+                write!(f, "the directory of {partition} belongs to a different topic")
             }
-            Self::Offline(partition) => write!(f, "the log of {partition} is damaged"),
+            Self::Offline(partition) => write!(f, "the log of {partition} is corrupt"),
             Self::NotFound => f.write_str("no such log"),
             Self::OutOfRange {
                 asked,
                 log_start,
                 log_end,
-            } => write!(f, "{asked} is outside {log_start}..{log_end}"),
-            Self::Busy => f.write_str("the log is being truncated, deleted or switched"),
+            } => write!(f, "offset {asked} is out of range {log_start}..{log_end}"),
+            Self::Busy => f.write_str("the log is being truncated or deleted, or its durability is changing"),
             Self::File(error) => error.fmt(f),
             Self::Corrupt(what) => f.write_str(what),
             Self::Closed => f.write_str("the log manager is closed"),
@@ -223,18 +223,18 @@ pub enum AppendError {
 impl fmt::Display for AppendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed => f.write_str("not a batch"),
+            Self::Malformed => f.write_str("not a valid record batch"),
             Self::NotContiguous {
                 log_end,
                 base_offset,
-            } => write!(f, "a batch at {base_offset} after the log's end {log_end}"),
+            } => write!(f, "the batch's base offset {base_offset} does not match the log end offset {log_end}"),
             Self::OutOfOrderSequence {
                 producer_id,
                 expected,
                 got,
             } => write!(
                 f,
-                "producer {producer_id} sent sequence {} where {} follows",
+                "out-of-order sequence number: producer {producer_id} sent {}, expected {}",
                 got.get(),
                 expected.get()
             ),
@@ -244,18 +244,18 @@ impl fmt::Display for AppendError {
                 got,
             } => write!(
                 f,
-                "producer {producer_id} epoch {got} is older than {current}"
+                "producer {producer_id} is fenced: its epoch {got} is older than {current}"
             ),
             Self::StaleLeaderEpoch { latest } => {
-                write!(f, "the log has a newer leader epoch, {latest}")
+                write!(f, "stale leader epoch: the log has leader epoch {latest}")
             }
             Self::LargerThanSegment { bytes, max } => write!(
                 f,
                 "a batch of {bytes} bytes exceeds segment.bytes, which is {max}"
             ),
             Self::Storage(error) => error.fmt(f),
-            Self::Fatal => f.write_str("the node is ending because its disk failed"),
-            Self::Busy => f.write_str("the log is being truncated, deleted or switched"),
+            Self::Fatal => f.write_str("the node is exiting because its disk failed"),
+            Self::Busy => f.write_str("the log is being truncated or deleted, or its durability is changing"),
             Self::Closed => f.write_str("the log is closed"),
         }
     }
@@ -301,9 +301,9 @@ impl fmt::Display for ReadError {
                 asked,
                 log_start,
                 log_end,
-            } => write!(f, "{asked} is outside {log_start}..{log_end}"),
+            } => write!(f, "offset {asked} is out of range {log_start}..{log_end}"),
             Self::Corrupt { path, position } => {
-                write!(f, "{} has no batch at byte {position}", path.display())
+                write!(f, "{} is corrupt: no valid batch at byte {position}", path.display())
             }
             Self::File(error) => error.fmt(f),
             Self::Closed => f.write_str("the log is closed"),

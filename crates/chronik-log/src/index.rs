@@ -133,7 +133,7 @@ impl<E: Entry> Index<E> {
         if let Some(file) = open_if_there(disk, &index.path, OpenMode::Read)? {
             let len = file
                 .len()
-                .map_err(|e| FileError::new("measure", &index.path, e))?;
+                .map_err(|e| FileError::new("get the size of", &index.path, e))?;
             index.written = len / E::BYTES as u64;
             index.last = match index.written.checked_sub(1) {
                 Some(at) => index.written_part().entry_at(&*file, at)?,

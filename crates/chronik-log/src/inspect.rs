@@ -116,7 +116,7 @@ fn inspect_file(
         _ => reader.epochs(line)?,
     };
     if let Some((position, reason)) = damage {
-        line(&format!("  DAMAGED at byte {position}: {reason}"));
+        line(&format!("  CORRUPT at byte {position}: {reason}"));
         inspection.damage.push(Damage {
             path: path.to_owned(),
             position,
@@ -142,7 +142,7 @@ impl Reader<'_> {
     fn len(&self) -> Result<u64, FileError> {
         self.file
             .len()
-            .map_err(|e| FileError::new("measure", self.path, e))
+            .map_err(|e| FileError::new("get the size of", self.path, e))
     }
 
     fn all(&self) -> Result<Bytes, FileError> {
@@ -156,22 +156,22 @@ impl Reader<'_> {
         while at < len {
             let head = self.read(at, HEADER_BYTES)?;
             let Some(header) = Header::parse(&head) else {
-                return Ok(Some((at, "no batch begins here".to_owned())));
+                return Ok(Some((at, "invalid batch header".to_owned())));
             };
             if at + header.size as u64 > len {
                 return Ok(Some((
                     at,
-                    format!("a batch of {} bytes is cut off", header.size),
+                    format!("truncated batch of {} bytes", header.size),
                 )));
             }
             let batch = self.read(at, header.size)?;
             if !header.checksum_fits(&batch) {
-                return Ok(Some((at, "the batch's checksum does not fit".to_owned())));
+                return Ok(Some((at, "batch checksum mismatch".to_owned())));
             }
             if header.base_offset < end {
                 return Ok(Some((
                     at,
-                    format!("offset {} after {end}", header.base_offset),
+                    format!("offset {} is out of order: expected at least {end}", header.base_offset),
                 )));
             }
             let producer = header.producer.map_or_else(String::new, |producer| {
@@ -232,13 +232,13 @@ impl Reader<'_> {
         for (n, chunk) in bytes.chunks(E::BYTES).enumerate() {
             let at = (n * E::BYTES) as u64;
             if chunk.len() < E::BYTES {
-                return Ok(Some((at, "an entry is cut off".to_owned())));
+                return Ok(Some((at, "truncated index entry".to_owned())));
             }
             let entry = E::read(chunk);
             if last.is_some_and(|last| last >= entry.key()) {
                 return Ok(Some((
                     at,
-                    "an entry does not follow the one before".to_owned(),
+                    "index entry out of order".to_owned(),
                 )));
             }
             last = Some(entry.key());
@@ -251,7 +251,7 @@ impl Reader<'_> {
         let Ok(known) = producers::decode(&self.all()?) else {
             return Ok(Some((
                 0,
-                "not a producer snapshot, or its checksum does not fit".to_owned(),
+                "invalid producer snapshot, or checksum mismatch".to_owned(),
             )));
         };
         for producer in known.describe() {
@@ -274,7 +274,7 @@ impl Reader<'_> {
                 line(&format!("  compacted below offset {cleaned}"));
                 None
             }
-            None => Some((0, "not a cleaner offset".to_owned())),
+            None => Some((0, "invalid cleaner offset checkpoint".to_owned())),
         })
     }
 
@@ -284,7 +284,7 @@ impl Reader<'_> {
             .ok()
             .and_then(LeaderEpochs::decode)
         else {
-            return Ok(Some((0, "not a leader-epoch checkpoint".to_owned())));
+            return Ok(Some((0, "invalid leader epoch checkpoint".to_owned())));
         };
         for (epoch, start) in epochs.entries() {
             line(&format!("  leader epoch {epoch} starts at {start}"));
@@ -297,8 +297,8 @@ impl Reader<'_> {
         let head = self.read(0, FRAME_ALIGN as usize)?;
         let Some(header) = FileHeader::decode(self.path, &head)? else {
             let unused = head.iter().all(|byte| *byte == 0);
-            line("  prepared, never used");
-            return Ok((!unused).then(|| (0, "the header's checksum does not fit".to_owned())));
+            line("  preallocated, never used");
+            return Ok((!unused).then(|| (0, "header checksum mismatch".to_owned())));
         };
         line(&format!(
             "  file sequence {}, live from {}, first frame {}",
@@ -310,7 +310,7 @@ impl Reader<'_> {
                 return Ok(self.proof_of_hole(at, len, &header, next)?.map(|proof| {
                     (
                         at,
-                        format!("frame {next} had been durable, as the one at byte {proof} says"),
+                        format!("frame {next} is unreadable, but the frame at byte {proof} shows that it was durable"),
                     )
                 }));
             };
@@ -380,7 +380,7 @@ fn records(at: u64, payload: &Bytes, line: &mut dyn FnMut(&str)) -> Found {
             ))
         });
         let Some((header, record, end)) = parsed else {
-            return Some((position, "an unknown record in a valid frame".to_owned()));
+            return Some((position, "unknown record type in a valid frame".to_owned()));
         };
         let what = match record {
             Record::Append {

@@ -216,7 +216,7 @@ impl Shared {
             let renamed = format!("{}{unique}", &dir_name[..kept]);
             let path = self.layout.partition(&renamed);
             let taken = disk.exists(&path);
-            if !taken.map_err(|e| FileError::new("look for", &path, e))? {
+            if !taken.map_err(|e| FileError::new("check for", &path, e))? {
                 break renamed;
             }
         };

@@ -165,7 +165,7 @@ fn unsnap_block(block: &[u8], budget: usize, out: &mut Vec<u8>) -> Result<(), Fa
     let length = snap::raw::decompress_len(block).map_err(Failure::malformed)?;
     if length > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
         return Err(Failure::malformed(
-            "snappy block claims more than it can hold",
+            "snappy block declares an impossible uncompressed size",
         ));
     }
     let start = out.len();

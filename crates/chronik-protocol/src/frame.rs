@@ -67,7 +67,7 @@ pub enum HeaderError {
 impl fmt::Display for HeaderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownApiKey(key) => write!(f, "unknown api key {key}"),
+            Self::UnknownApiKey(key) => write!(f, "unknown API key {key}"),
             Self::Malformed(error) => write!(f, "malformed request header: {error}"),
         }
     }

@@ -110,12 +110,12 @@ impl Assembly {
             content,
         } = chunk;
         if head.image_len > IMAGE_BYTES_MAX {
-            return Err(RpcError::OutOfPlace("the image is too long"));
+            return Err(RpcError::OutOfPlace("the snapshot is too large"));
         }
         let term = |head: &Head| head.vote.leader_id.term;
         let present = self.0.as_ref().map(|(present, _)| term(present));
         if present > Some(term(head)) {
-            return Err(RpcError::OutOfPlace("a later leader sends another one"));
+            return Err(RpcError::OutOfPlace("a newer leader is sending a different snapshot"));
         }
         if *offset == 0 {
             self.0 = Some((head.clone(), Vec::new()));
@@ -124,7 +124,7 @@ impl Assembly {
             Some((present, image)) if *present == *head && image.len() as u64 == *offset => image,
             _ => {
                 return Err(RpcError::OutOfPlace(
-                    "it does not go on where the last one ended",
+                    "the chunk does not start where the previous one ended",
                 ));
             }
         };
@@ -138,7 +138,7 @@ impl Assembly {
         match whole {
             Some(image) => Ok(Some(image)),
             None => Err(RpcError::Malformed(DecodeError::Invalid {
-                what: "the checksum of a snapshot",
+                what: "snapshot checksum",
             })),
         }
     }

@@ -50,7 +50,7 @@ impl fmt::Display for RaftStartError {
             }
             Self::Damaged { path, offset, why } => write!(
                 f,
-                "the metadata log is damaged: {} at byte {offset}: {why}. {MOVE_ASIDE}",
+                "the metadata log is corrupt: {} at byte {offset}: {why}. {MOVE_ASIDE}",
                 path.display()
             ),
             Self::Unreadable { path, error } => {
@@ -87,14 +87,14 @@ pub enum ProposeError {
 impl fmt::Display for ProposeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Conflict => f.write_str("another decision came between"),
+            Self::Conflict => f.write_str("a concurrent metadata change was committed first"),
             Self::NotLeader {
                 leader: Some(leader),
-            } => write!(f, "not the leader: {leader} is"),
-            Self::NotLeader { leader: None } => f.write_str("not the leader"),
+            } => write!(f, "not the quorum leader; the leader is {leader}"),
+            Self::NotLeader { leader: None } => f.write_str("not the quorum leader"),
             Self::TooLarge(error) => error.fmt(f),
-            Self::Stalled { step } => write!(f, "the step {step} does not finish"),
-            Self::Stopped => f.write_str("the node is stopping"),
+            Self::Stalled { step } => write!(f, "the {step} step timed out"),
+            Self::Stopped => f.write_str("the node is shutting down"),
         }
     }
 }
@@ -113,8 +113,8 @@ pub enum ReadBarrierError {
 impl fmt::Display for ReadBarrierError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotLeader => "not the leader, or no quorum says so",
-            Self::Stopped => "the node is stopping",
+            Self::NotLeader => "not the quorum leader, or a majority did not confirm its leadership",
+            Self::Stopped => "the node is shutting down",
         })
     }
 }
@@ -137,10 +137,10 @@ pub enum RpcError {
 impl fmt::Display for RpcError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Misdirected(why) => write!(f, "not for this node: {why}"),
-            Self::Malformed(error) => write!(f, "malformed: {error}"),
-            Self::OutOfPlace(why) => write!(f, "not the next chunk of a snapshot: {why}"),
-            Self::Stopped => f.write_str("the node is stopping"),
+            Self::Misdirected(why) => write!(f, "misdirected message: {why}"),
+            Self::Malformed(error) => write!(f, "malformed message: {error}"),
+            Self::OutOfPlace(why) => write!(f, "unexpected snapshot chunk: {why}"),
+            Self::Stopped => f.write_str("the node is shutting down"),
         }
     }
 }

@@ -143,7 +143,7 @@ impl Peer {
                     Err(RPCError::Network(NetworkError::new(&error)))
                 }
                 Err(_elapsed) => Err(RPCError::Network(NetworkError::from_string(format!(
-                    "no answer within {timeout:?}"
+                    "no response within {timeout:?}"
                 )))),
             }
         }
@@ -221,7 +221,7 @@ impl Peer {
     /// Tells a member what it had, and treats it as unreachable.
     async fn forgotten(&self, had: LogId) -> RPCError<TypeConfig> {
         let to = self.to;
-        tracing::error!(event = "member_lost_entries", member = %to, "a member has lost entries of the metadata log that it had acknowledged: its directory is an old copy, and it counts as unreachable");
+        tracing::error!(event = "member_lost_entries", member = %to, "a quorum member lost metadata log entries that it had acknowledged; its data directory is a stale copy, and it is treated as unreachable");
         let told = self.call(
             RpcClass::Heartbeat,
             RpcKind::Forgotten,
@@ -231,7 +231,7 @@ impl Peer {
         // Its process ends over it, without an answer.
         let _ = told.await;
         unreachable(&TransportError::Unreachable(format!(
-            "{to} runs on an old copy of its directory"
+            "{to} runs on a stale copy of its data directory"
         )))
     }
 
@@ -275,7 +275,7 @@ impl Peer {
             }
         }
         Err(malformed(DecodeError::Invalid {
-            what: "the answer to the last chunk of a snapshot",
+            what: "response to the last snapshot chunk",
         }))
     }
 }

@@ -192,7 +192,7 @@ impl RaftNode {
             stopping.clone(),
         );
         let making_way = unanswered::make_way(network, raft.clone());
-        task::spawn_owner(&env.exit, "raft answers", making_way);
+        task::spawn_owner(&env.exit, "raft responses", making_way);
         let node = Self {
             inner: Arc::new(Inner {
                 env,
@@ -325,7 +325,7 @@ impl RaftNode {
                     tracing::error!(
                         event = "metadata_stalled",
                         step,
-                        "a step of a metadata entry does not finish"
+                        "a metadata log entry is stalled"
                     );
                     Err(ProposeError::Stalled { step })
                 }
@@ -506,7 +506,7 @@ impl RaftNode {
             |last| format!("ends at entry {last}"),
         );
         let reason = format!(
-            "the metadata log in {} {end} and has had entry {had}: the data directory is an old copy, or its disk has lost what was synced. {MOVE_ASIDE}",
+            "the metadata log in {} {end}, but this node had acknowledged entry {had}: the data directory is a stale copy, or the disk lost synced data. {MOVE_ASIDE}",
             self.inner.dir.display()
         );
         let exit = &self.inner.env.exit;

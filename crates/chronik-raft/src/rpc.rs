@@ -116,7 +116,7 @@ impl Envelope {
         let body = r.rest();
         if to != *me {
             return Err(RpcError::Misdirected(format!(
-                "it is for {to}, this is {me}"
+                "it is for {to}, but this is {me}"
             )));
         }
         if let Some(ours) = cluster_id
@@ -124,12 +124,12 @@ impl Envelope {
             && ours.get() != cluster
         {
             return Err(RpcError::Misdirected(format!(
-                "it is for cluster {cluster}, this is {ours}"
+                "it is for cluster {cluster}, but this is cluster {ours}"
             )));
         }
         if crc32c(body) != crc {
             return Err(RpcError::Malformed(DecodeError::Invalid {
-                what: "the checksum of a Raft message",
+                what: "Raft message checksum",
             }));
         }
         Ok((from, body))
@@ -185,7 +185,7 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<AppendResponse, Deco
         1 => AppendEntriesResponse::PartialSuccess(wire::read_optional_log_id(&mut r)?),
         2 => AppendEntriesResponse::Conflict,
         3 => AppendEntriesResponse::HigherVote(wire::read_vote(&mut r)?),
-        _ => return Err(DecodeError::Invalid { what: "an answer" }),
+        _ => return Err(DecodeError::Invalid { what: "Raft response" }),
     };
     r.end()?;
     Ok(response)
@@ -280,7 +280,7 @@ pub(crate) fn decode_transfer_response(
             expected: wire::read_optional_log_id(&mut r)?,
             actual: wire::read_optional_log_id(&mut r)?,
         }),
-        _ => return Err(DecodeError::Invalid { what: "an answer" }),
+        _ => return Err(DecodeError::Invalid { what: "Raft response" }),
     };
     r.end()?;
     Ok(response)
@@ -306,7 +306,7 @@ pub(crate) fn answer(body: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let version = r.u8()?;
     if version > VERSION {
         return Err(DecodeError::UnsupportedVersion {
-            what: "an answer to a Raft message",
+            what: "a Raft response",
             version,
             newest: VERSION,
         });

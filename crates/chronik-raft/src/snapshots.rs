@@ -117,7 +117,7 @@ impl SnapshotStore {
         let crc = r.u32().map_err(unreadable)?;
         let content = bytes.slice(HEADER_LEN..);
         if content.len() != len || crc32c(&content) != crc {
-            return Err(damaged("the snapshot's checksum does not match"));
+            return Err(damaged("snapshot checksum mismatch"));
         }
         Ok(content)
     }

@@ -62,7 +62,7 @@ impl StateMachine {
 
     fn take_over(&mut self, meta: &SnapshotMeta, bytes: &SnapshotBytes) -> io::Result<()> {
         let image = MetadataImage::decode(bytes)
-            .map_err(|error| io::Error::other(format!("a snapshot of the metadata: {error}")))?;
+            .map_err(|error| io::Error::other(format!("cannot decode a metadata snapshot: {error}")))?;
         let image = Arc::new(image);
         let delta = MetadataDelta::between(&self.image, &image);
         self.image = image;
@@ -144,7 +144,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             event = "metadata_snapshot_installed",
             index,
             bytes,
-            "the metadata came as a snapshot"
+            "installed a metadata snapshot from the quorum leader"
         );
         *self.newest() = Some((meta.clone(), snapshot));
         Ok(())

@@ -76,7 +76,7 @@ impl Transport for NoTransport {
         _kind: RpcKind,
         _message: Bytes,
     ) -> TransportFuture {
-        let why = format!("this node has no way to {to}");
+        let why = format!("this node has no internal listener to reach {to}");
         Box::pin(std::future::ready(Err(TransportError::Unreachable(why))))
     }
 }

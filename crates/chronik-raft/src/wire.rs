@@ -107,7 +107,7 @@ fn read_membership(r: &mut Reader<'_>) -> Result<Membership<Member, Address>, De
         return Ok(Membership::default());
     }
     Membership::new(configs, nodes).map_err(|_| DecodeError::Invalid {
-        what: "a membership",
+        what: "quorum membership",
     })
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn read_entry(r: &mut Reader<'_>) -> Result<Entry, DecodeError> {
         }
         _ => {
             return Err(DecodeError::Invalid {
-                what: "the kind of an entry",
+                what: "metadata log entry type",
             });
         }
     };

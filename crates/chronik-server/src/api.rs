@@ -233,7 +233,7 @@ impl fmt::Display for Refused {
         match self {
             Self::Header(error) => error.fmt(f),
             Self::Unsupported { api_key, version } => {
-                write!(f, "{} version {version} is not served", api_key.name())
+                write!(f, "{} version {version} is not supported", api_key.name())
             }
             Self::Body { api_key, error } => {
                 write!(f, "malformed {} request: {error}", api_key.name())
@@ -242,7 +242,7 @@ impl fmt::Display for Refused {
                 write!(f, "cannot encode the {} response: {error}", api_key.name())
             }
             Self::NoCluster => f.write_str("this node has not joined a cluster yet"),
-            Self::FailedWithoutResponse => f.write_str("a produce with acks=0 failed"),
+            Self::FailedWithoutResponse => f.write_str("a Produce request with acks=0 failed"),
         }
     }
 }

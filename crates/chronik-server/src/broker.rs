@@ -244,9 +244,9 @@ impl Broker {
         });
         let results = match self.submit(request, TIMEOUT_MS).await {
             Ok(ControllerResponse::CreateTopics(results)) => results,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => {
-                tracing::warn!(event = "auto_create_failed", %error, "topics were not created");
+                tracing::warn!(event = "auto_create_failed", %error, "automatic topic creation failed");
                 return;
             }
         };
@@ -258,7 +258,7 @@ impl Broker {
         for (topic, error) in refused.take(LINES_MAX) {
             let last = &self.topics_refused;
             if last.should_log(topic.clone(), error.to_string()) {
-                tracing::warn!(event = "auto_create_failed", %topic, %error, "a topic was not created");
+                tracing::warn!(event = "auto_create_failed", %topic, %error, "automatic topic creation failed");
             }
         }
     }

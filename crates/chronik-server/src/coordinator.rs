@@ -257,7 +257,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             if let Err(mpsc::error::TrySendError::Full(command)) = shard.commands.try_send(command)
             {
                 let commands = shard.commands.clone();
-                task::spawn_owner(&self.env.exit, "deleted topics", async move {
+                task::spawn_owner(&self.env.exit, "topic deletion notifier", async move {
                     // A shard that is gone has nothing to forget.
                     let _ = commands.send(command).await;
                 });

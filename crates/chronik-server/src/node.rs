@@ -304,7 +304,7 @@ impl Node {
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
-            tracing::warn!(event = "durability_kept", %asked, %durability, "the cluster was formed with another durability class, which stays");
+            tracing::warn!(event = "durability_kept", %asked, %durability, "ignoring chronik.durability: the cluster was formed with a different default durability");
         }
         tracing::info!(event = "ready", kafka = listening.join(","), %durability, "ready");
     }
@@ -356,11 +356,11 @@ impl Node {
         match tokio::time::timeout(SHUTDOWN_TIMEOUT, stop).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::error!(event = "unclean_stop", %error, "the next start recovers from the journal")
+                tracing::error!(event = "unclean_stop", %error, "unclean shutdown; the next start recovers from the journal")
             }
             Err(_) => tracing::error!(
                 event = "unclean_stop",
-                "stopping took too long; the next start recovers from the journal"
+                "unclean shutdown: closing the logs timed out; the next start recovers from the journal"
             ),
         }
         self.broker.data_dir.release();

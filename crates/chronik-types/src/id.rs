@@ -176,7 +176,7 @@ pub struct InvalidUuid(pub String);
 
 impl fmt::Display for InvalidUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not a uuid of 22 base64url characters", self.0)
+        write!(f, "{:?} is not a UUID of 22 base64url characters", self.0)
     }
 }
 
@@ -286,7 +286,7 @@ impl FromStr for Durability {
             "quorum-fsync" => Ok(Self::QuorumFsync),
             "quorum-memory" => Ok(Self::QuorumMemory),
             _ => Err(format!(
-                "{text:?} is not a durability class: quorum-fsync or quorum-memory"
+                "{text:?} is not a valid durability; use quorum-fsync or quorum-memory"
             )),
         }
     }

@@ -296,7 +296,7 @@ pub(super) fn remove(
         return Err(ApiError::new(
             ErrorCode::InvalidRequest,
             format!(
-                "Broker {node} votes on the cluster's metadata log and cannot be removed while it does."
+                "Broker {node} is a voter of the metadata quorum and cannot be unregistered."
             ),
         ));
     }

@@ -105,7 +105,7 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> ItemResul
         ConfigResource::Group(name) | ConfigResource::ClientMetrics(name) => {
             let is_new = image.configs(resource).is_none();
             if is_new && name.len() > RESOURCE_NAME_BYTES_MAX {
-                return Err(too_much("A resource's name is too long."));
+                return Err(too_much("The resource name is too long."));
             }
             if is_new && image.configs.len() >= NAMED_RESOURCES_MAX {
                 return Err(too_much("Too many resources have configurations."));
@@ -128,7 +128,7 @@ pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> 
     // What leaders and the controller rest on finds room whatever else is set.
     let count = configs.keys().filter(|name| *name != MIN_ISR).count();
     if is_long || count > CONFIGS_MAX || bytes > CONFIGS_BYTES_MAX {
-        return Err(too_much("Too many or too long configurations."));
+        return Err(too_much("The resource has too many configurations, or they are too long."));
     }
     Ok(())
 }

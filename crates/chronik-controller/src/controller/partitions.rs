@@ -78,7 +78,7 @@ fn create_one(
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
-                "The internal topic {} keeps its {present} partition(s): with more, its coordinators would not find what is in it.",
+                "Cannot add partitions to the internal topic {}: its coordinators locate their records by its {present} partition(s).",
                 topic.name
             ),
         ));

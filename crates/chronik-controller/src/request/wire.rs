@@ -199,7 +199,7 @@ impl DirectoryState {
             1 => Ok(Self::Intact),
             2 => Ok(Self::Lost),
             _ => Err(DecodeError::Invalid {
-                what: "a directory's state",
+                what: "directory state",
             }),
         }
     }
@@ -240,7 +240,7 @@ impl WantedStatus {
             3 => Ok(Self::DiskFull),
             4 => Ok(Self::DiskFreed),
             _ => Err(DecodeError::Invalid {
-                what: "a broker's status",
+                what: "broker status",
             }),
         }
     }
@@ -291,7 +291,7 @@ impl TopicRef {
             0 => Ok(Self::Name(r.str()?)),
             1 => Ok(Self::Id(TopicId::new(r.uuid()?))),
             _ => Err(DecodeError::Invalid {
-                what: "a topic's name or id",
+                what: "topic name or id",
             }),
         }
     }
@@ -355,7 +355,7 @@ impl AlterConfigOp {
             2 => Ok(Self::Append(r.option(Reader::str)?)),
             3 => Ok(Self::Subtract(r.option(Reader::str)?)),
             _ => Err(DecodeError::Invalid {
-                what: "a change of a configuration",
+                what: "configuration change",
             }),
         }
     }
@@ -500,7 +500,7 @@ impl FeatureUpdate {
                 2 => Ok(UpgradeType::SafeDowngrade),
                 3 => Ok(UpgradeType::UnsafeDowngrade),
                 _ => Err(DecodeError::Invalid {
-                    what: "a type of upgrade",
+                    what: "upgrade type",
                 }),
             })?,
         })

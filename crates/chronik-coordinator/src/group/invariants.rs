@@ -8,11 +8,11 @@ impl Group {
     pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
         let id = &self.id;
         let joining = self.members.values().filter(|m| m.join.is_some()).count();
-        assert_eq!(joining, self.joining, "{id}: the count of those who join");
+        assert_eq!(joining, self.joining, "{id}: the count of joining members is wrong");
         for (name, member) in &self.members {
-            assert_eq!(*name, member.id, "{id}: a member is found under its id");
-            assert_eq!(member.charged, member.weight(), "{id}: {name} is charged");
-            assert!(!self.pending.contains_key(name), "{id}: {name} is pending");
+            assert_eq!(*name, member.id, "{id}: a member is stored under a different id");
+            assert_eq!(member.charged, member.weight(), "{id}: {name} is charged the wrong number of bytes");
+            assert!(!self.pending.contains_key(name), "{id}: {name} is both a member and pending");
             if let Some(instance) = &member.instance {
                 assert_eq!(self.statics.get(instance), Some(name), "{id}: {instance}");
             }
@@ -29,10 +29,10 @@ impl Group {
             let of =
                 |m: &crate::member::Member| m.protocols.iter().filter(|p| p.name == *name).count();
             let counted: usize = self.members.values().map(of).sum();
-            assert_eq!(counted, *count, "{id}: support of {name}");
+            assert_eq!(counted, *count, "{id}: the count of members that support {name} is wrong");
         }
         let leads = self.leader.as_ref().map(|l| self.members.contains_key(l));
-        assert!(leads.unwrap_or(true), "{id}: the leader is a member");
+        assert!(leads.unwrap_or(true), "{id}: the leader is not a member");
         self.check_state();
         let charged = self.members.values().map(|m| m.charged).sum::<usize>();
         charged + self.pending.values().map(|p| p.charged).sum::<usize>()
@@ -40,37 +40,37 @@ impl Group {
 
     fn check_state(&self) {
         let id = &self.id;
-        assert!(self.generation >= 0 || self.stored, "{id}: the generation");
+        assert!(self.generation >= 0 || self.stored, "{id}: the generation is negative");
         let prepares = self.state == GroupState::PreparingRebalance;
         assert_eq!(
             prepares,
             self.join_phase.is_some(),
-            "{id}: the joining phase"
+            "{id}: the join phase does not match the state"
         );
-        assert!(prepares || self.joining == 0, "{id}: who joins is answered");
+        assert!(prepares || self.joining == 0, "{id}: a JoinGroup is pending outside PreparingRebalance");
         let completes = self.state == GroupState::CompletingRebalance;
         let syncing = self.members.values().any(|m| m.sync.is_some());
-        assert!(completes || !syncing, "{id}: who syncs is answered");
+        assert!(completes || !syncing, "{id}: a SyncGroup is pending outside CompletingRebalance");
         match self.state {
             GroupState::Empty => {
                 assert!(
                     self.expiry_at.is_some(),
-                    "{id}: it is looked at until it is gone"
+                    "{id}: an empty group has no expiry check"
                 );
                 assert!(
                     self.members.is_empty(),
-                    "{id}: an empty group has no members"
+                    "{id}: an empty group has members"
                 );
                 assert!(
                     self.leader.is_none() && self.protocol.is_none(),
-                    "{id}: empty"
+                    "{id}: an empty group has a leader or a protocol"
                 );
             }
             GroupState::PreparingRebalance => {}
             GroupState::CompletingRebalance | GroupState::Stable => {
                 assert!(
                     !self.members.is_empty(),
-                    "{id}: somebody is in the generation"
+                    "{id}: the generation has no members"
                 );
             }
         }

@@ -80,7 +80,7 @@ impl Group {
             if let Some(id) = &join.member
                 && self.drop_member(sh, id).is_some()
             {
-                self.event(sh, now, format!("member {id} removed: the group is full"));
+                self.event(sh, now, format!("member {id} removed: the group has reached group.max.size"));
                 self.maybe_complete_join(sh, now);
             }
             return full;
@@ -196,9 +196,9 @@ impl Group {
             | GroupState::Stable => {
                 self.update(sh, id, &join, ticket);
                 let why = if is_leader && same {
-                    "the leader joins again"
+                    "the leader rejoined"
                 } else if same {
-                    "the member joins again"
+                    "the member rejoined"
                 } else {
                     "the member's metadata changed"
                 };
@@ -231,7 +231,7 @@ impl Group {
             now,
             format!("member {id} (client {client} at {host}) joined"),
         );
-        let reason = format!("a new member: {id}; client reason: {}", words_of(join));
+        let reason = format!("new member {id}; client reason: {}", words_of(join));
         self.rebalance_or_complete(sh, now, &reason);
     }
 
@@ -289,7 +289,7 @@ impl Group {
         self.replace(sh, now, &old, &new, &join);
         self.update(sh, &new, &join, ticket);
         let reason = format!(
-            "static member {new} took over its instance; client reason: {}",
+            "static member {new} rejoined with its group.instance.id; client reason: {}",
             words_of(&join)
         );
         self.rebalance_or_complete(sh, now, &reason);

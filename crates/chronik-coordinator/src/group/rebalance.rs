@@ -41,7 +41,7 @@ impl Group {
         self.sync_ends = None;
         let was_empty = self.state == GroupState::Empty;
         self.set_state(GroupState::PreparingRebalance, now);
-        self.event(sh, now, format!("rebalance begins: {reason}"));
+        self.event(sh, now, format!("rebalance started: {reason}"));
         if was_empty {
             let delay = sh.settings.initial_rebalance_delay;
             let left = self.rebalance_timeout().saturating_sub(delay);
@@ -120,7 +120,7 @@ impl Group {
             self.event(
                 sh,
                 now,
-                format!("member {id} removed: it did not join again in time"),
+                format!("member {id} removed: it did not rejoin within the rebalance timeout"),
             );
         }
         if !self.members.is_empty() && !self.elect_leader() {
@@ -156,7 +156,7 @@ impl Group {
         self.event(
             sh,
             now,
-            format!("generation of {} members", self.members.len()),
+            format!("new generation with {} members", self.members.len()),
         );
         self.unsynced = self.members.keys().cloned().collect();
         self.joining = 0;

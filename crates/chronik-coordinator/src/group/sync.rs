@@ -159,10 +159,10 @@ impl Group {
             self.event(
                 sh,
                 now,
-                format!("member {id} removed: it did not sync in time"),
+                format!("member {id} removed: it did not send SyncGroup in time"),
             );
         }
-        let reason = format!("{} members did not sync in time", late.len());
+        let reason = format!("{} members did not send SyncGroup in time", late.len());
         self.rebalance_or_complete(sh, now, &reason);
     }
 

@@ -71,7 +71,7 @@ impl Pool {
         Box::pin(async move {
             result
                 .await
-                .unwrap_or_else(|_| Err(io::Error::other("a disk thread ended early")))
+                .unwrap_or_else(|_| Err(io::Error::other("a disk I/O thread exited unexpectedly")))
         })
     }
 

@@ -397,7 +397,7 @@ fn sync_directory(path: &Path, whole_filesystem: bool) -> io::Result<()> {
 /// Makes files durable that all lie on one filesystem.
 #[cfg(target_os = "linux")]
 fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
-    let no_descriptor = || io::Error::other("a file of another disk");
+    let no_descriptor = || io::Error::other("the file belongs to a different disk");
     let fds = || {
         files
             .iter()

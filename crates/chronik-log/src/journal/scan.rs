@@ -241,7 +241,7 @@ impl Scanned {
             let Some((header, record, body, end)) = parsed else {
                 return Err(OpenError::DamagedJournal {
                     path: self.live[at.0].1.path.clone(),
-                    reason: format!("an unknown record in the valid frame at byte {}", at.1),
+                    reason: format!("unknown record type in the valid frame at byte {}", at.1),
                 });
             };
             let batches_at = at.1 + (FRAME_HEADER_BYTES + body + 8) as u64;

@@ -258,10 +258,10 @@ impl PartitionLog {
         active.written_at = now.as_millis();
         state.names_dirty |= appears;
         for (header, records) in batches.iter() {
-            let active = state.active().expect("it was there a line above");
+            let active = state.active().expect("it was checked above");
             if let Err(error) = active.note(shared, &header, interval) {
                 // The batches are whole; only an index entry is missing, and it is derived.
-                tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "an index entry was not written");
+                tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write an index entry");
             }
             let marker = Marker::parse(&header, records);
             state.producers.note(&header, marker, now.as_millis());
@@ -330,7 +330,7 @@ impl PartitionLog {
             tracing::warn!(
                 event = "directory_set_aside",
                 renamed,
-                "a directory of another topic was in the way"
+                "renamed a stray directory that belongs to a different topic with the same name"
             );
         }
         Ok(())

@@ -125,7 +125,7 @@ impl PartitionLog {
         let (sender, done) = oneshot::channel();
         let log = Arc::clone(self);
         // A task of its own: taken files must be synced even if the caller goes away.
-        spawn_owner(&self.shared.env.exit, "class change", async move {
+        spawn_owner(&self.shared.env.exit, "durability change", async move {
             let _ = sender.send(log.switch_durability(class).await);
         });
         done.await.map_err(|_| LogError::Closed)?

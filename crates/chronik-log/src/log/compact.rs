@@ -208,7 +208,7 @@ impl PartitionLog {
             Err(_) if state.generation != generation || state.gate == Gate::Deleted => {}
             Err(CleanError::File(error)) if error.is_full() => {}
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
-                tracing::error!(event = "uncleanable", log = self.dir_name, %error, "the partition is not compacted any more");
+                tracing::error!(event = "uncleanable", log = self.dir_name, %error, "the partition is uncleanable and is no longer compacted");
                 state.cleaning.uncleanable = Some(error.to_string());
             }
         }

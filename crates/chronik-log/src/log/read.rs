@@ -129,7 +129,7 @@ impl PartitionLog {
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(read),
             Err(Missed::Failed(error)) => Err(error),
-            Err(Missed::NotResident) => unreachable!("it may wait"),
+            Err(Missed::NotResident) => unreachable!("a read that may wait never misses the page cache"),
         }
     }
 

@@ -70,13 +70,13 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operation(number) => write!(f, "operation {number} is missing from the journal"),
-            Self::Unproven => f.write_str("the journal has a hole that may have held its records"),
+            Self::Unproven => f.write_str("a corrupt range of the journal may have held its records"),
             Self::ShortFile {
                 file,
                 bytes,
                 durable,
             } => {
-                write!(f, "{file} has {bytes} bytes, {durable} were durable")
+                write!(f, "{file} has {bytes} bytes, but {durable} were durable")
             }
             Self::Gap {
                 log_end,
@@ -84,10 +84,10 @@ impl fmt::Display for Loss {
             } => {
                 write!(
                     f,
-                    "the journal goes on at {base_offset}, the log ends at {log_end}"
+                    "the log ends at offset {log_end}, but the journal continues at {base_offset}"
                 )
             }
-            Self::Before => f.write_str("it was damaged before"),
+            Self::Before => f.write_str("it was marked corrupt at an earlier start"),
         }
     }
 }
@@ -412,7 +412,7 @@ impl PartitionLog {
         }
         let dir_is_there = disk
             .exists(&self.dir)
-            .map_err(|e| FileError::new("look for", &self.dir, e))?;
+            .map_err(|e| FileError::new("check for", &self.dir, e))?;
         if !bases.contains(&last) && point.position == 0 && !cut_below && dir_is_there {
             bases.push(last);
             bases.sort_unstable();
@@ -576,7 +576,7 @@ impl PartitionLog {
         let believed = segment.size;
         let len = file
             .len()
-            .map_err(|e| FileError::new("measure", &segment.path, e))?
+            .map_err(|e| FileError::new("get the size of", &segment.path, e))?
             .max(believed);
         let (mut end, mut good) = (state.log_end, believed);
         loop {
@@ -630,7 +630,7 @@ impl PartitionLog {
         match decoded {
             Some(epochs) => state.epochs = epochs,
             None => {
-                tracing::warn!(event = "epochs_unreadable", path = %path.display(), "not a leader-epoch checkpoint")
+                tracing::warn!(event = "epochs_unreadable", path = %path.display(), "invalid leader epoch checkpoint")
             }
         }
         state.epochs.truncate_end(state.log_end);
@@ -696,7 +696,7 @@ impl PartitionLog {
                     break;
                 }
                 None => {
-                    tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "a producer snapshot is damaged")
+                    tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot")
                 }
             }
         }

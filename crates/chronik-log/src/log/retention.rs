@@ -61,7 +61,7 @@ impl PartitionLog {
                     Ok(()) => retained.wants_checkpoint = true,
                     // A full disk is no reason to keep what needs no room to go.
                     Err(error) if expired.count > 0 => {
-                        tracing::warn!(event = "segment_not_closed", log = self.dir_name, %error, "the active segment stays for now");
+                        tracing::warn!(event = "segment_not_closed", log = self.dir_name, %error, "cannot roll the active segment; retrying later");
                     }
                     Err(error) => return Err(error.into()),
                 }

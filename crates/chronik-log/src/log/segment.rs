@@ -162,7 +162,7 @@ impl Segment {
         self.dirty = true;
         if let Err(error) = file.write_at(&batches.pieces(), self.size) {
             file.set_len(self.size)
-                .map_err(|e| FileError::new("cut back", &self.path, e))?;
+                .map_err(|e| FileError::new("truncate", &self.path, e))?;
             return Err(FileError::new("write", &self.path, error));
         }
         Ok(())
@@ -306,7 +306,7 @@ impl Segment {
             .map_err(|e| FileError::new("open", &segment.path, e))?;
         segment.size = file
             .len()
-            .map_err(|e| FileError::new("measure", &segment.path, e))?;
+            .map_err(|e| FileError::new("get the size of", &segment.path, e))?;
         // Records without timestamps age from when they were written.
         segment.begun = file.modified().map_or(begun, |time| time.as_millis());
         segment.written_at = segment.begun;

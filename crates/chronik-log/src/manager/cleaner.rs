@@ -129,7 +129,7 @@ async fn round(shared: &Arc<Shared>, stopped: &watch::Receiver<bool>, timed: boo
             // It is being truncated, switched or deleted, or the node stops.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
             Err(error) => {
-                tracing::warn!(event = "compaction_put_off", log = log.dir_name(), %error, "a compaction is put off");
+                tracing::warn!(event = "compaction_put_off", log = log.dir_name(), %error, "compaction failed; retrying later");
                 failed.push(Arc::clone(log));
             }
         }

@@ -39,7 +39,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut closed: watch::Receiver<bool>) 
         if let Err(error) = work(&shared, again).await {
             if error.is_full() {
                 // Nothing was promised yet: journal files and indexes are tried again later.
-                tracing::warn!(event = "housekeeping_put_off", %error, "housekeeping is put off");
+                tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");
                 shared.put_off();
                 continue;
             }
@@ -56,7 +56,7 @@ async fn work(shared: &Arc<Shared>, again: bool) -> Result<(), FileError> {
     match shared.files.prepare_ahead(shared).await {
         // A checkpoint may free a file instead.
         Err(error) if error.is_full() => {
-            tracing::warn!(event = "journal_file_missing", %error, "no further journal file");
+            tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
         }
         done => done?,
     }
@@ -146,7 +146,7 @@ async fn checkpoint_some(
     }
     // One line for all: what is full is full for every one of them.
     if let Some((log, error)) = put_off {
-        tracing::warn!(event = "checkpoint_put_off", log, %error, "a checkpoint is put off");
+        tracing::warn!(event = "checkpoint_put_off", log, %error, "checkpoint failed; retrying later");
         shared.put_off();
     }
     sync(shared, &works).await;

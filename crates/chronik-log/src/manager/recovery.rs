@@ -81,7 +81,7 @@ pub(super) async fn recover(
     }
     recovered.report.logs = recovered.logs.len() - recovered.report.offline.len();
     for (key, loss) in &recovered.report.offline {
-        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "log is offline: {loss}; it is copied anew if another node has all of it");
+        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; it will be replicated again if another node has a complete replica");
     }
     Ok(recovered)
 }
@@ -223,11 +223,11 @@ fn check_is_new(shared: &Shared) -> Result<(), OpenError> {
     for name in strays(shared, &[])? {
         let owner = shared.layout.root.join(&name).join(OWNER_FILE);
         let is_partition = shared.env.disk.exists(&owner);
-        if is_partition.map_err(|e| FileError::new("look for", &owner, e))? {
+        if is_partition.map_err(|e| FileError::new("check for", &owner, e))? {
             return Err(OpenError::DamagedJournal {
                 path: shared.layout.journal(),
                 reason: format!(
-                    "it has no file that can be read, and there are partitions, such as {name}. {MOVE_ASIDE}"
+                    "it has no readable file, but the data directory has partitions, such as {name}. {MOVE_ASIDE}"
                 ),
             });
         }
@@ -333,7 +333,7 @@ impl<'a> Fresh<'a> {
         self.position.frame_sequence = frames.next_sequence();
         assert!(
             self.position.at <= file.bytes,
-            "the new file was measured too small"
+            "the new journal file is too small"
         );
         Ok(())
     }
@@ -387,7 +387,7 @@ fn delete_directories(
         if !taken
             && disk
                 .exists(&dir)
-                .map_err(|e| FileError::new("look for", &dir, e))?
+                .map_err(|e| FileError::new("check for", &dir, e))?
         {
             deleting.insert(dir_name.clone(), (*id, name.clone()));
             shared.rename_for_deletion(&dir_name)?;
@@ -431,7 +431,7 @@ fn has_clean_mark(shared: &Shared) -> Result<bool, FileError> {
         .env
         .disk
         .exists(&path)
-        .map_err(|e| FileError::new("look for", &path, e))
+        .map_err(|e| FileError::new("check for", &path, e))
 }
 
 fn remove_clean_mark(shared: &Shared) -> Result<(), FileError> {

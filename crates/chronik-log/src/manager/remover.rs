@@ -40,7 +40,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
 
 fn report(removed: Result<(), FileError>) {
     if let Err(error) = removed {
-        tracing::warn!(event = "deletion_failed", %error, "what was deleted could not be removed");
+        tracing::warn!(event = "deletion_failed", %error, "cannot remove the files of a deleted log or segment");
     }
 }
 

@@ -101,48 +101,48 @@ impl fmt::Display for BatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, left } => {
-                write!(f, "batch needs {needed} bytes, {left} are left")
+                write!(f, "truncated batch: {needed} bytes expected, {left} left")
             }
             Self::MoreThanOneBatch { size, buffer } => {
                 write!(
                     f,
-                    "batch of {size} bytes in {buffer}: exactly one is expected"
+                    "expected exactly one batch, but the first has {size} of {buffer} bytes"
                 )
             }
             Self::TooLarge { size, max } => {
-                write!(f, "batch of {size} bytes, the limit is {max}")
+                write!(f, "batch of {size} bytes exceeds the limit of {max}")
             }
-            Self::OldMagic(magic) => write!(f, "batch has the old magic {magic}"),
+            Self::OldMagic(magic) => write!(f, "batch has the unsupported old magic {magic}"),
             Self::UnknownMagic(magic) => write!(f, "batch has the unknown magic {magic}"),
-            Self::Length(length) => write!(f, "batch has the length {length}"),
+            Self::Length(length) => write!(f, "batch has the invalid length {length}"),
             Self::Crc { stored, computed } => {
                 write!(
                     f,
-                    "batch has the crc {stored:08x}, its bytes {computed:08x}"
+                    "batch is corrupt: stored CRC {stored:08x}, computed CRC {computed:08x}"
                 )
             }
-            Self::Codec(codec) => write!(f, "batch has the unknown codec {codec}"),
+            Self::Codec(codec) => write!(f, "batch has the unknown compression codec {codec}"),
             Self::Count {
                 count,
                 last_offset_delta,
             } => write!(
                 f,
-                "batch of {count} records with a last offset delta of {last_offset_delta}"
+                "batch has {count} records but a last offset delta of {last_offset_delta}"
             ),
             Self::BaseSequence {
                 producer_id,
                 base_sequence,
             } => write!(
                 f,
-                "batch of producer {producer_id} has the base sequence {base_sequence}"
+                "batch of producer {producer_id} has the invalid base sequence {base_sequence}"
             ),
             Self::Record { index, problem } => write!(f, "record {index} {problem}"),
-            Self::TrailingBytes(left) => write!(f, "{left} bytes after the last record"),
+            Self::TrailingBytes(left) => write!(f, "{left} trailing bytes after the last record"),
             Self::Compression { codec, message } => write!(f, "malformed {codec}: {message}"),
             Self::OverBudget { budget } => {
-                write!(f, "records take more than {budget} bytes uncompressed")
+                write!(f, "decompressed records exceed the limit of {budget} bytes")
             }
-            Self::Empty => f.write_str("a batch has at least one record"),
+            Self::Empty => f.write_str("a batch must have at least one record"),
         }
     }
 }
@@ -152,12 +152,12 @@ impl std::error::Error for BatchError {}
 impl fmt::Display for RecordProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated => f.write_str("is cut off"),
-            Self::VarintOverflow => f.write_str("has a varint that does not fit"),
+            Self::Truncated => f.write_str("is truncated"),
+            Self::VarintOverflow => f.write_str("has a varint that overflows"),
             Self::Length(length) => write!(f, "has the invalid length {length}"),
-            Self::Trailing(left) => write!(f, "has {left} bytes too many"),
-            Self::OffsetDelta(delta) => write!(f, "has the offset delta {delta}"),
-            Self::Timestamp => f.write_str("has a timestamp that does not fit"),
+            Self::Trailing(left) => write!(f, "has {left} trailing bytes"),
+            Self::OffsetDelta(delta) => write!(f, "has the invalid offset delta {delta}"),
+            Self::Timestamp => f.write_str("has a timestamp that overflows"),
         }
     }
 }

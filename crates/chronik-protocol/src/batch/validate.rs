@@ -185,6 +185,6 @@ fn check_lz4_frame(frame: &[u8]) -> Result<(), BatchError> {
                 Ok(())
             }
         }
-        _ => refuse("no frame"),
+        _ => refuse("not an LZ4 frame"),
     }
 }

@@ -104,29 +104,29 @@ impl fmt::Display for DecodeError {
                 left,
             } => write!(
                 f,
-                "{what} at byte {offset} needs {needed} bytes, {left} are left"
+                "{what} at byte {offset} is truncated: {needed} bytes expected, {left} left"
             ),
             Self::InvalidLength {
                 what,
                 offset,
                 length,
             } => {
-                write!(f, "{what} at byte {offset} has the length {length}")
+                write!(f, "{what} at byte {offset} has the invalid length {length}")
             }
             Self::UnexpectedNull { what, offset } => {
-                write!(f, "{what} at byte {offset} is null and may not be")
+                write!(f, "{what} at byte {offset} must not be null")
             }
             Self::InvalidUtf8 { offset } => write!(f, "string at byte {offset} is not UTF-8"),
             Self::VarintOverflow { offset } => {
-                write!(f, "varint at byte {offset} does not fit 32 bits")
+                write!(f, "varint at byte {offset} overflows 32 bits")
             }
             Self::TooManyElements { offset, count, max } => write!(
                 f,
-                "array at byte {offset} makes {count} elements, the limit is {max}"
+                "array at byte {offset} brings the element count to {count}, above the limit of {max}"
             ),
             Self::TooManyTags { offset, count, max } => write!(
                 f,
-                "tagged fields at byte {offset} make {count}, the limit is {max}"
+                "tagged fields at byte {offset} bring the tag count to {count}, above the limit of {max}"
             ),
             Self::MemoryExceeded {
                 offset,
@@ -134,7 +134,7 @@ impl fmt::Display for DecodeError {
                 max,
             } => write!(
                 f,
-                "array at byte {offset} makes {needed} bytes in memory, the limit is {max}"
+                "array at byte {offset} brings the decoded size to {needed} bytes, above the limit of {max}"
             ),
             Self::TagSize { tag, offset, left } => write!(
                 f,
@@ -146,7 +146,7 @@ impl fmt::Display for DecodeError {
             Self::TrailingBytes { offset, left } => {
                 write!(
                     f,
-                    "{left} bytes after the message, which ends at byte {offset}"
+                    "{left} trailing bytes after the message, which ends at byte {offset}"
                 )
             }
         }

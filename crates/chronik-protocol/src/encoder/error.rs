@@ -59,14 +59,14 @@ impl fmt::Display for EncodeError {
                 field,
                 version,
             } => {
-                write!(f, "{field} may not be null in {message} v{version}")
+                write!(f, "{field} must not be null in {message} v{version}")
             }
             Self::TooLong {
                 message,
                 what,
                 length,
             } => {
-                write!(f, "{what} of length {length} in {message}")
+                write!(f, "{what} of length {length} is too long in {message}")
             }
         }
     }

@@ -85,7 +85,7 @@ impl Item {
             kind::PURGE => Self::Purge(wire::read_log_id(&mut body)?),
             _ => {
                 return Err(DecodeError::Invalid {
-                    what: "the kind of an item of the Raft log",
+                    what: "Raft log item type",
                 });
             }
         };

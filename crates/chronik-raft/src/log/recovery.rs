@@ -84,7 +84,7 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
         };
         items.extend(read.items);
         if last {
-            file.set_len(read.end).map_err(io_error("cut", path))?;
+            file.set_len(read.end).map_err(io_error("truncate", path))?;
             // After a failed sync the page cache may hold, as clean, what the disk never got: a
             // sync would write nothing. What is kept is written again before anything follows it.
             let kept = usize::try_from(read.end)
@@ -143,11 +143,11 @@ fn read_segment(
     };
     match read_file_header(bytes) {
         FileHeader::Segment { sequence: found } if found == sequence => {}
-        FileHeader::Segment { .. } => return Err(damaged(0, "it is another segment")),
+        FileHeader::Segment { .. } => return Err(damaged(0, "its header has the wrong segment number")),
         FileHeader::Newer { version } => {
             return Err(damaged(
                 0,
-                &format!("its format version {version} is newer than this version of Chronik"),
+                &format!("its format version {version} is newer than this version of Chronik supports"),
             ));
         }
         FileHeader::Torn if last && !holds_later_batch(bytes, expected.map_or(0, |n| n + 1)) => {
@@ -171,12 +171,12 @@ fn read_segment(
     }
     let rest = bytes.get(at..).unwrap_or_default();
     if holds_later_batch(rest, expected.map_or(0, |number| number + 1)) {
-        return Err(damaged(at, "a batch cannot be read, and later ones follow"));
+        return Err(damaged(at, "unreadable batch before valid batches"));
     }
     if !last && rest.iter().any(|byte| *byte != 0) {
         return Err(damaged(
             at,
-            "a batch cannot be read, and later segments follow",
+            "unreadable batch before later segments",
         ));
     }
     if last && items.is_empty() {
@@ -219,7 +219,7 @@ fn replay(dir: &Path, items: Vec<Item>) -> Result<Memory, RaftStartError> {
                     return Err(RaftStartError::Damaged {
                         path: dir.to_owned(),
                         offset: 0,
-                        why: format!("entry {} does not follow the one before it", entry.log_id),
+                        why: format!("entry {} is out of order", entry.log_id),
                     });
                 }
                 let bytes = super::store::entry_len(&entry);

@@ -44,13 +44,13 @@ async fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), RaftStartError> {
     while let Some(parent) = child.parent() {
         parents.push(parent);
         if parent.as_os_str().is_empty()
-            || disk.exists(parent).map_err(io_error("look at", parent))?
+            || disk.exists(parent).map_err(io_error("check for", parent))?
         {
             break;
         }
         child = parent;
     }
-    disk.create_dir_all(dir).map_err(io_error("make", dir))?;
+    disk.create_dir_all(dir).map_err(io_error("create", dir))?;
     for parent in parents {
         // A relative path's last parent is empty and means the working directory.
         let parent = if parent.as_os_str().is_empty() {
@@ -115,7 +115,7 @@ impl LogStore {
                 path: dir.to_owned(),
                 offset: 0,
                 why: format!(
-                    "its last vote is of term {term}, and the snapshot has entry {snapshot}"
+                    "its last vote is from term {term}, but the snapshot includes entry {snapshot}"
                 ),
             });
         }
@@ -151,7 +151,7 @@ impl LogStore {
 }
 
 fn writer_gone() -> io::Error {
-    io::Error::other("the writer of the metadata log is gone")
+    io::Error::other("the metadata log writer has stopped")
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -218,7 +218,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 last = Some(entry.log_id);
                 if !memory.continues(&entry) {
                     return Err(io::Error::other(format!(
-                        "entry {} does not follow the one before it",
+                        "entry {} is out of order",
                         entry.log_id
                     )));
                 }

@@ -185,7 +185,7 @@ impl LogWriter {
         }
         let header = batch_header(self.next_batch, &body);
         bufs.extend([header, body]);
-        let tail = self.tail.as_mut().expect("rolling makes one");
+        let tail = self.tail.as_mut().expect("a segment is open after a roll");
         let end = tail.end;
         tail.end += bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
         tail.segment.max_index = tail.segment.max_index.max(gathered.max_index);

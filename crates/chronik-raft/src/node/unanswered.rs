@@ -47,7 +47,7 @@ pub(super) async fn make_way(network: Network, raft: Raft) {
             },
         }
         if told_in.replace(term) != Some(term) {
-            tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat, "no majority of the voters answers this leader in time: it lets them elect another");
+            tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat, "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so that they can elect a new leader");
         }
         raft.runtime_config().heartbeat(false);
         // Whether another leads by then or not.

@@ -80,7 +80,7 @@ async fn watch_core(
         Fatal::StorageError(_) => ExitCode::Storage,
         Fatal::Panicked | Fatal::Stopped => ExitCode::Internal,
     };
-    let reason = format!("the Raft core ended: {reason}");
+    let reason = format!("the Raft core stopped: {reason}");
     options.env.exit.fatal(code, &reason).await;
 }
 

@@ -38,7 +38,7 @@ impl Handler for AlterPartitionReassignments {
         );
         let result = match context.node.submit(asked, request.timeout_ms).await {
             Ok(ControllerResponse::AlterPartitionReassignments(result)) => result,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),
         };
         let (error, responses) = match result {

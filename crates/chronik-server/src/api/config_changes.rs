@@ -80,7 +80,7 @@ async fn decide(
     });
     match context.node.submit(request, TIMEOUT_MS).await {
         Ok(ControllerResponse::IncrementalAlterConfigs(results)) => results.into_iter().collect(),
-        Ok(_) => unreachable!("the controller answers what was asked"),
+        Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => asked
             .into_iter()
             .map(|resource| (resource, Err(error.clone())))

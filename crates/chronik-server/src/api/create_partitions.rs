@@ -37,7 +37,7 @@ impl Handler for CreatePartitions {
             .await;
         let results = match submitted {
             Ok(ControllerResponse::CreatePartitions(results)) => results,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => all_failed(names, &error),
         };
         CreatePartitionsResponse {

@@ -41,7 +41,7 @@ impl Handler for CreateTopics {
             .await;
         let results = match submitted {
             Ok(ControllerResponse::CreateTopics(results)) => results,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => all_failed(names, &error),
         };
         CreateTopicsResponse {

@@ -156,7 +156,7 @@ async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
     let (replicas, client) = (Arc::clone(&node.replicas), context.client_id.clone());
     // While the disk hangs, requests that are answered but not done stay within the budget.
     let memory = Arc::clone(&context.memory);
-    let syncing = task::spawn_owner(&node.env.exit, "deletion of records", async move {
+    let syncing = task::spawn_owner(&node.env.exit, "DeleteRecords sync", async move {
         replicas.logs().flush().await;
         if partitions > 0 {
             tracing::info!(event = "records_deleted", topics, partitions, client = client.as_deref(), %peer, "records deleted");

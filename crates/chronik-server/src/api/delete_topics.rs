@@ -82,7 +82,7 @@ async fn delete(
     });
     match context.node.submit(request, timeout_ms).await {
         Ok(ControllerResponse::DeleteTopics(results)) => results,
-        Ok(_) => unreachable!("the controller answers what was asked"),
+        Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => failed(error),
     }
 }

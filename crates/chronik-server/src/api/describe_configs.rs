@@ -81,14 +81,14 @@ struct Answers<'a> {
 impl Answers<'_> {
     fn answer(&mut self, asked: &DescribeConfigsResource) -> Found {
         if self.size_limit.is_used_up() {
-            return Err(invalid("Too many configurations for one answer."));
+            return Err(invalid("Too many configurations for one response; describe fewer resources per request."));
         }
         let own = self.entries.broker.config.node_id;
         let resource = described(asked.resource_type, &asked.resource_name, own)?;
         if let Some((keys, configs)) = self.given.get(&resource) {
             if *keys != asked.configuration_keys {
                 return Err(invalid(
-                    "A resource that appears again must be asked for the same configurations.",
+                    "A resource that appears more than once must list the same configuration keys each time.",
                 ));
             }
             self.size_limit.take(configs);

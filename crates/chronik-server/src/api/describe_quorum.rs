@@ -49,7 +49,7 @@ impl Handler for DescribeQuorum {
                 None => refuse(
                     &request,
                     ErrorCode::NotLeaderOrFollower,
-                    "No leader of the metadata log answers.",
+                    "The metadata quorum has no reachable leader.",
                 ),
             }
         } else {

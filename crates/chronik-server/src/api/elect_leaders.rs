@@ -65,7 +65,7 @@ async fn submit(
     });
     let results = match context.node.submit(elections, request.timeout_ms).await? {
         ControllerResponse::ElectLeaders(results) => results?,
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     };
     let result = |(id, result): (PartitionId, Result<(), ApiError>)| {
         let error = result.err().unwrap_or(ApiError::bare(ErrorCode::None));

@@ -72,7 +72,7 @@ async fn prepare(context: &Context, key_type: i8) {
             node.auto_create(&[CONSUMER_OFFSETS]).await;
         }
         TRANSACTION => {
-            tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, "a client asked for a transaction coordinator: transactions are not supported yet");
+            tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, "rejected a request for a transaction coordinator: transactions are not supported yet");
         }
         _ => {}
     }

@@ -69,7 +69,7 @@ macro_rules! expect_reply {
     ($reply:expr, $kind:ident) => {
         match $reply {
             chronik_coordinator::Reply::$kind(reply) => reply,
-            other => unreachable!("a shard answered {other:?}"),
+            other => unreachable!("unexpected response from a coordinator shard: {other:?}"),
         }
     };
 }

@@ -28,7 +28,7 @@ impl Handler for UnregisterBroker {
         let request = ControllerRequest::RemoveBroker { node };
         let result = match context.node.submit(request, TIMEOUT_MS).await {
             Ok(ControllerResponse::RemoveBroker(result)) => result,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),
         };
         match result {

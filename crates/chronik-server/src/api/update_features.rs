@@ -34,7 +34,7 @@ impl Handler for UpdateFeatures {
         });
         let result = match context.node.submit(submitted, request.timeout_ms).await {
             Ok(ControllerResponse::UpdateFeatures(result)) => result,
-            Ok(_) => unreachable!("the controller answers what was asked"),
+            Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),
         };
         let mut response = UpdateFeaturesResponse {

@@ -37,7 +37,7 @@ impl ProducerIds {
                     start..start + i64::from(granted.len)
                 }
                 Ok(ControllerResponse::AllocateProducerIds(Err(error))) => return Err(error.code),
-                Ok(_) => unreachable!("the controller answers what was asked"),
+                Ok(_) => unreachable!("the controller's response has the type of its request"),
                 // The id is a coordinator's to give in the client's eyes.
                 Err(_) => return Err(ErrorCode::CoordinatorLoadInProgress),
             };

@@ -119,25 +119,25 @@ impl ServedShard for GroupShard {
                 took,
             } => {
                 let offsets = shard.facts().offsets;
-                tracing::info!(event = "group_shard_loaded", %partition, records, known, unreadable, offsets, ms = took.as_millis(), "consumer groups loaded");
+                tracing::info!(event = "group_shard_loaded", %partition, records, known, unreadable, offsets, ms = took.as_millis(), "group coordinator loaded a partition of __consumer_offsets");
             }
             ShardEvent::Abandoned => {
-                tracing::info!(event = "group_shard_abandoned", %partition, "these groups are not coordinated here");
+                tracing::info!(event = "group_shard_abandoned", %partition, "this node is no longer the group coordinator for a partition of __consumer_offsets");
             }
             ShardEvent::Unusable { offset } => {
-                tracing::error!(event = "group_shard_unusable", %partition, %offset, "this replica of the log of consumer groups is damaged and others are whole: one of those is to coordinate its groups");
+                tracing::error!(event = "group_shard_unusable", %partition, %offset, "this replica of __consumer_offsets is corrupt; an intact replica will take over as group coordinator");
             }
             ShardEvent::Unread { offset, error } => {
-                tracing::error!(event = "group_shard_unread", %partition, %offset, %error, "the log of consumer groups cannot be read; it is tried again");
+                tracing::error!(event = "group_shard_unread", %partition, %offset, %error, "cannot read a partition of __consumer_offsets; retrying");
             }
             ShardEvent::Damaged { offset, next } => {
-                tracing::error!(event = "group_shard_damaged", %partition, %offset, %next, "a part of the log of consumer groups is damaged and passed over: a group may go on at an older offset");
+                tracing::error!(event = "group_shard_damaged", %partition, %offset, %next, "skipped a corrupt range of __consumer_offsets; a group may resume at an older committed offset");
             }
             ShardEvent::Unreadable { error } => {
-                tracing::warn!(event = "group_record_unreadable", %partition, %error, "a record of consumer groups is passed over");
+                tracing::warn!(event = "group_record_unreadable", %partition, %error, "skipped an unreadable record of __consumer_offsets");
             }
             ShardEvent::AppendFailed { reason } => {
-                tracing::warn!(event = "group_append_failed", %partition, ?reason, "what groups decided could not be stored and is taken back");
+                tracing::warn!(event = "group_append_failed", %partition, ?reason, "cannot append to __consumer_offsets; the group changes were rolled back");
             }
         }
     }

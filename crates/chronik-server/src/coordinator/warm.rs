@@ -29,7 +29,7 @@ impl<S: ServedShard> Warm<S> {
         let (stop, stopped) = oneshot::channel();
         let (give, state) = oneshot::channel();
         let (clock, settings) = (env.clock.clone(), settings.clone());
-        task::spawn_owner(&env.exit, "state of another coordinator", async move {
+        task::spawn_owner(&env.exit, "standby coordinator", async move {
             let loaded = keep_warm::<S>(&clock, &partition, &settings, stopped).await;
             // The partition may have left this node.
             let _ = give.send(loaded);

@@ -66,7 +66,7 @@ async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
 fn recovery_text(progress: &Progress) -> String {
     let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     format!(
-        "{} bytes of the journal read, {} of {} logs done",
+        "{} journal bytes read, {} of {} logs recovered",
         of(&progress.journal_bytes),
         of(&progress.logs_done),
         of(&progress.logs_total)
@@ -122,7 +122,7 @@ pub(crate) async fn serve(
     let (listener, address) = bind_http(endpoint).await?;
     tasks.spawn(async move {
         if let Err(error) = axum::serve(listener, router(pages)).await {
-            tracing::error!(event = "http_ended", %error, "health pages are gone");
+            tracing::error!(event = "http_ended", %error, "the HTTP server for health checks and metrics failed");
         }
     });
     Ok(address)

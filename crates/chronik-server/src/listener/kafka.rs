@@ -41,7 +41,7 @@ impl fmt::Display for End {
             Self::Read(end) => end.fmt(f),
             Self::Refused(refused) => refused.fmt(f),
             Self::Write(end) => end.fmt(f),
-            Self::Idle => f.write_str("idle"),
+            Self::Idle => f.write_str("idle timeout"),
         }
     }
 }
@@ -71,7 +71,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             Ok(accepted) => accepted,
             Err(error) => {
                 // Out of descriptors or a client that gave up: neither ends the listener.
-                tracing::warn!(event = "accept_failed", listener = %name, %error, "cannot accept");
+                tracing::warn!(event = "accept_failed", listener = %name, %error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -87,7 +87,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         let panicked = Arc::clone(&node);
         task::spawn_isolated(serve(Arc::clone(&node), socket, info, charge), move || {
             panicked.metrics.connection_panicked();
-            tracing::error!(event = "connection_panicked", %peer, "a request made its connection panic");
+            tracing::error!(event = "connection_panicked", %peer, "closing a client connection: a request handler panicked");
         });
     }
 }
@@ -123,13 +123,13 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
         .metrics
         .connection_closed(end.is_violation());
     if let End::Refused(refused @ Refused::Unencodable { .. }) = &end {
-        tracing::error!(event = "unencodable", %refused, "closing the connection because of a bug");
+        tracing::error!(event = "unencodable", %refused, "closing a client connection: a response cannot be encoded, which is a bug");
     } else if end.is_violation() {
-        tracing::warn!(event = "connection_refused", %peer, %listener, "closing: {end}");
+        tracing::warn!(event = "connection_refused", %peer, %listener, "closing a client connection: {end}");
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
-        tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing: {end}");
+        tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");
     } else {
-        tracing::debug!(event = "connection_closed", %peer, %listener, "closed: {end}");
+        tracing::debug!(event = "connection_closed", %peer, %listener, "client connection closed: {end}");
     }
 }
 

@@ -76,11 +76,11 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
     let told = Arc::<LogOnce<IpAddr>>::default();
     loop {
         let permit = Arc::clone(&unproven).acquire_owned().await;
-        let permit = permit.expect("nobody closes it");
+        let permit = permit.expect("the semaphore is never closed");
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(event = "accept_failed", listener = "internal", %error, "cannot accept");
+                tracing::warn!(event = "accept_failed", listener = "internal", %error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -102,13 +102,13 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
             match served {
                 Ok(()) | Err(HandshakeError::Io(_)) => {}
                 Err(error) if told.should_log(peer.ip(), error.to_string()) => {
-                    tracing::warn!(event = "stranger_refused", %peer, %error, "a connection from no node of this cluster");
+                    tracing::warn!(event = "stranger_refused", %peer, %error, "rejected a connection to the internal listener: handshake failed");
                 }
                 Err(_) => {}
             }
         };
         task::spawn_isolated(connection, move || {
-            tracing::error!(event = "connection_panicked", %peer, "a node's message made its connection panic");
+            tracing::error!(event = "connection_panicked", %peer, "closing an internal connection: a message handler panicked");
         });
     }
 }
@@ -125,10 +125,10 @@ async fn serve(
     let (peer, channel) =
         handshake::welcome(&mut socket, me, &services.secret, &services.rng).await?;
     drop(unproven);
-    let full = || HandshakeError::Refused("too many connections of nodes".to_owned());
+    let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
     let replaced = nodes.admit(peer.member, channel);
-    tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "a node connected");
+    tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
     services.peers.note_begun(peer.member.node_id);
     let (reader, writer) = socket.into_split();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
@@ -191,7 +191,7 @@ async fn read(
                 || {
                     tracing::error!(
                         event = "request_panicked",
-                        "a node's request made its task panic"
+                        "the handler of an internal request panicked"
                     )
                 },
             );
@@ -281,7 +281,7 @@ async fn metadata(services: &Services, request: Request) -> Result<Bytes, String
         return Err(unexpected(&request));
     };
     if services.cluster_id.borrow().is_none() {
-        return Err("this node is in no cluster yet".to_owned());
+        return Err("this node has not joined a cluster yet".to_owned());
     }
     let answered = services.raft.handle_rpc(kind, request.body).await;
     answered.map_err(|error| error.to_string())
@@ -303,7 +303,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             accepted.await.map_err(|error| error.to_string())?
         }
         // Two clusters may have the same secret, and an address may have changed hands.
-        Some(_) if is_other => Err("this node belongs to another cluster".to_owned()),
+        Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
             let answered = controller_client::answer(&services.controller, body).await;
             answered.map_err(|error| error.to_string())
@@ -334,7 +334,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
 }
 
 fn unexpected(request: &Request) -> String {
-    format!("message {} does not belong on this connection", request.key)
+    format!("unexpected message type {} on this channel", request.key)
 }
 
 #[cfg(test)]

@@ -111,7 +111,7 @@ impl Changes {
                 event = "more_changed",
                 request = self.request,
                 count = self.more,
-                "the same request has changed more"
+                "the same request made further changes that are not logged individually"
             );
         }
     }
@@ -149,7 +149,7 @@ impl Change {
                     event = "replicas_changing",
                     topics,
                     partitions,
-                    "partitions get other replicas"
+                    "partition reassignment started"
                 );
             }
             Self::ConfigChanged {
@@ -162,7 +162,7 @@ impl Change {
                     resource,
                     keys,
                     replaced,
-                    "configurations changed"
+                    "configuration changed"
                 );
             }
         }

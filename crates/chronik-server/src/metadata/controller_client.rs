@@ -137,11 +137,11 @@ impl ControllerClient {
         };
         match answered {
             Ok(answer) => decode(&answer).unwrap_or_else(|error| {
-                tracing::error!(event = "controller_answer_unreadable", node = %leader, %error, "another node's answer cannot be read");
+                tracing::error!(event = "controller_answer_unreadable", node = %leader, %error, "cannot decode the controller's response");
                 Err(unknown)
             }),
             Err(error) => {
-                tracing::debug!(event = "controller_unreachable", node = %leader, %error, "the controller does not answer");
+                tracing::debug!(event = "controller_unreachable", node = %leader, %error, "the controller is unreachable");
                 Err(unknown)
             }
         }
@@ -217,7 +217,7 @@ fn decode(body: &[u8]) -> Result<Answer, DecodeError> {
         3 => Err(ControllerError::Stopping),
         _ => {
             return Err(DecodeError::Invalid {
-                what: "an answer of the controller",
+                what: "controller response",
             });
         }
     })

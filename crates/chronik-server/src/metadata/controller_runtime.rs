@@ -309,7 +309,7 @@ impl Runtime {
             }
             Err(error) => {
                 if is_handed_over(&error) {
-                    tracing::debug!(event = "decision_rejected", term, %error, "another node decides now: whoever asked asks there");
+                    tracing::debug!(event = "decision_rejected", term, %error, "metadata change rejected: the controller changed; the caller retries with the new controller");
                 } else {
                     tracing::warn!(event = "decision_rejected", term, %error, "the outcome of a metadata change is unknown");
                 }
@@ -336,7 +336,7 @@ impl Fencing {
             let Self {
                 node, broker_epoch, ..
             } = self;
-            tracing::warn!(event = "broker_fenced", %node, incarnation = %broker_epoch, "a broker is gone or silent: others take over");
+            tracing::warn!(event = "broker_fenced", %node, incarnation = %broker_epoch, "broker fenced: its process ended or its heartbeats timed out");
         }
     }
 }

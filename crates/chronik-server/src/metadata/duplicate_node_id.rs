@@ -34,7 +34,7 @@ impl Duplicate {
         let now = self.env.clock.now();
         if self.is_over(is_refused, now) {
             let reason = format!(
-                "another process runs as this node, on another data directory, and has not ended for {:?}: give this one another node.id, or stop the other one and start this one again",
+                "duplicate node.id: another process with a different data directory has held this id for {:?}; give this node a different node.id, or stop the other process and restart this one",
                 self.max
             );
             self.env.exit.fatal(ExitCode::Replaced, &reason).await;
@@ -52,7 +52,7 @@ impl Duplicate {
 
 /// Stops this process: the controller no longer knows its broker epoch.
 pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
-    let reason = "another process has registered with this node.id, or the broker was unregistered";
+    let reason = "stale broker epoch: another process has registered with this node.id, or the broker was unregistered";
     exit.fatal(ExitCode::Replaced, reason).await
 }
 

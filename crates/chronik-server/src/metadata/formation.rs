@@ -185,7 +185,7 @@ impl Formation {
             if told != why {
                 tracing::warn!(
                     event = "no_leader",
-                    "no leader of the metadata log is heard: {why}"
+                    "no contact with the leader of the metadata quorum: {why}"
                 );
                 told = why;
             }
@@ -212,8 +212,8 @@ impl Formation {
     async fn ask_again(&self, others: &[Voter]) -> Waiting {
         let (known, _) = self.introduce(others).await;
         let mut why = match known.is_empty() {
-            true => "no other node answers",
-            false => "no node that answers has a metadata log, and a majority of the voters is needed: start the others, or bring their directories back",
+            true => "no other node is reachable",
+            false => "no reachable node has a metadata log, and the quorum needs a majority of the voters; start the other voters, or restore their data directories",
         }
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
@@ -222,7 +222,7 @@ impl Formation {
                 duplicate @ Waiting::Duplicate(_) => return duplicate,
                 Waiting::Refused(why) => why,
                 Waiting::For(_) | Waiting::ForFirst(_) | Waiting::ForLog => {
-                    "the cluster knows this node".to_owned()
+                    "this node is a known member of the cluster".to_owned()
                 }
             };
         }
@@ -241,8 +241,8 @@ impl Formation {
             if told != why {
                 let is_in_one = self.data_dir.cluster_id().borrow().is_some();
                 let state = match is_in_one {
-                    true => "its cluster's metadata is not here yet",
-                    false => "in no cluster yet",
+                    true => "waiting for the cluster's metadata",
+                    false => "waiting to form or join a cluster",
                 };
                 tracing::info!(event = "forming", "{state}: {why}");
                 told = why;
@@ -256,29 +256,29 @@ impl Formation {
     fn explain(&self, waiting: Waiting) -> String {
         match waiting {
             Waiting::For(nodes) if self.voters.is_empty() => format!(
-                "nobody answers at {}: start a node there, or name another one of the cluster with --join",
+                "no node is reachable at {}; start a node there, or pass a different node of the cluster to --join",
                 list(&nodes)
             ),
             Waiting::For(nodes) => {
                 let there = self.voters.len().saturating_sub(nodes.len());
                 let without = match (there > self.voters.len() / 2, self.with_majority) {
                     (true, false) => {
-                        "; if that cannot be, --form-with-majority on the others begins without them"
+                        "; to form the cluster without them, start the others with --form-with-majority"
                             .to_owned()
                     }
                     (true, true) => format!(
-                        "; the others are a majority, and begin without them after {} s",
+                        "; the others are a majority and form the cluster without them after {} s",
                         ABSENT_MAX.as_secs()
                     ),
                     (false, _) => String::new(),
                 };
                 format!(
-                    "these voters do not answer: {}. Start each with this same list, in any order{without}",
+                    "these voters are unreachable: {}. Start each with the same list of voters, in any order{without}",
                     list(&nodes)
                 )
             }
-            Waiting::ForFirst(node) => format!("the voters are there, and node {node} begins"),
-            Waiting::ForLog => "the others take this node in".to_owned(),
+            Waiting::ForFirst(node) => format!("the voters are reachable; waiting for node {node} to form the cluster"),
+            Waiting::ForLog => "waiting for the metadata log from the other nodes".to_owned(),
             Waiting::Refused(why) | Waiting::Duplicate(why) => why,
         }
     }
@@ -307,7 +307,7 @@ impl Formation {
         }
         self.let_go(before, &known).await;
         if self.voters.is_empty() {
-            let none = "the nodes that it is to join are in no cluster themselves";
+            let none = "the nodes given with --join have not formed a cluster yet";
             return Err(match missing.is_empty() {
                 true => Waiting::Refused(none.to_owned()),
                 false => Waiting::For(missing),
@@ -315,7 +315,7 @@ impl Formation {
         }
         if let Some((_, other)) = known.iter().find(|(_, o)| *o.voters != *self.voters) {
             return Err(Waiting::Refused(format!(
-                "node {} lists the voters {}, and this node {}",
+                "the voter lists differ: node {} has {}, this node has {}",
                 other.member.node_id,
                 list(&other.voters),
                 list(&self.voters)
@@ -348,10 +348,10 @@ impl Formation {
         let formed = self.raft.initialize(form.members).await;
         let formed = formed.map_err(|error| Waiting::Refused(error.to_string()))?;
         if !formed && !self.has_state() {
-            let why = "this voter has voted for another cluster; empty its directory to begin anew";
+            let why = "this voter has voted in a different cluster; empty its data directory and restart it";
             return Err(Waiting::Refused(why.to_owned()));
         }
-        tracing::info!(event = "cluster_formed", cluster_id = %form.cluster_id, voters = list(&self.voters), "the voters agree on a new cluster");
+        tracing::info!(event = "cluster_formed", cluster_id = %form.cluster_id, voters = list(&self.voters), "the voters formed a new cluster");
         Ok(())
     }
 
@@ -443,13 +443,13 @@ impl Formation {
                 Joined::Member => Waiting::ForLog,
                 Joined::Replaced => end_as_replaced(&self.env.exit).await,
                 Joined::Duplicate(why) => {
-                    Waiting::Duplicate(format!("{voter} does not take this node in: {why}"))
+                    Waiting::Duplicate(format!("{voter} rejected the join request: {why}"))
                 }
             },
             Ok(Err(error)) => {
-                Waiting::Refused(format!("{voter} does not take this node in: {error}"))
+                Waiting::Refused(format!("the join request to {voter} failed: {error}"))
             }
-            Err(_) => Waiting::Refused(format!("{voter} takes long to take this node in")),
+            Err(_) => Waiting::Refused(format!("the join request to {voter} timed out")),
         }
     }
 
@@ -502,7 +502,7 @@ impl Formation {
             return Ok(());
         }
         self.has_begun.store(false, Ordering::SeqCst);
-        let why = "this voter has accepted another cluster meanwhile";
+        let why = "this voter has accepted a different cluster id in the meantime";
         Err(Waiting::Refused(why.to_owned()))
     }
 
@@ -527,7 +527,7 @@ impl Formation {
         let form = Form::decode(body).map_err(|error| error.to_string())?;
         let me = self.raft.member();
         if !form.members.contains_key(&me) {
-            return Err(format!("{me} is not among its members"));
+            return Err(format!("{me} is not a member of the proposed cluster"));
         }
         let wanted = Membership {
             cluster_id: Some(form.cluster_id),
@@ -555,7 +555,7 @@ impl Formation {
             may
         };
         let joined = self.data_dir.join(&self.env, wanted, may).await;
-        let now = joined.map_err(|error| format!("meta.properties cannot be written: {error}"))?;
+        let now = joined.map_err(|error| format!("cannot write meta.properties: {error}"))?;
         if has_left {
             // Over there they belong to the cluster that was.
             self.peers.hang_up_all();
@@ -564,7 +564,7 @@ impl Formation {
             let ours = now.cluster_id.map_or_else(String::new, |id| id.to_string());
             let by = now.initiator.map_or_else(String::new, |by| by.to_string());
             return Err(format!(
-                "this directory belongs to cluster {ours}, chosen by {by}: start that node too, or begin with an empty directory"
+                "this data directory belongs to cluster {ours}, proposed by {by}; start that node too, or start with an empty data directory"
             ));
         }
         if let Some(cluster_id) = now.cluster_id {
@@ -608,13 +608,13 @@ pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
             event = "voters_kept",
             listed = list(&config.voters),
             voters = list(&voters),
-            "chronik.voters only forms a cluster, and this one has other voters, which stay"
+            "ignoring chronik.voters: it applies only when a cluster is formed, and this cluster has different voters"
         );
     }
     if config.form_with_majority {
         tracing::warn!(
             event = "majority_may_form",
-            "--form-with-majority is for the first start only: take it away now, or voters that lose their disks may form another cluster"
+            "--form-with-majority is for the first start only; remove it now, or voters that lose their disks may form a second cluster"
         );
     }
 }

@@ -124,7 +124,7 @@ pub(crate) async fn answer_join(
         if is_member && !join.broker_epoch.is_some_and(is_over) {
             peers.note_address(join.member, join.address);
         }
-        return Err("nobody leads the metadata log: a majority of the voters is needed".to_owned());
+        return Err("the metadata quorum has no leader: it needs a majority of the voters".to_owned());
     };
     if leadership.is_local {
         if join.broker_epoch.is_some_and(is_over) {
@@ -140,16 +140,16 @@ pub(crate) async fn answer_join(
         let added = raft.add_learner(join.member, Address(join.address));
         let added = tokio::time::timeout(CHANGE_MAX, added).await;
         added
-            .map_err(|_| "the quorum does not answer".to_owned())?
+            .map_err(|_| "the metadata quorum did not commit the change in time".to_owned())?
             .map_err(|error| error.to_string())?;
-        tracing::info!(event = "member_added", member = %join.member, "a node gets the metadata log");
+        tracing::info!(event = "member_added", member = %join.member, "added an observer to the metadata quorum");
         return Ok(Joined::Member.encode());
     }
     let known = quorum.members.into_iter().find(|m| m.member == leader);
     let address = peers
         .address(leader.node_id)
         .or_else(|| known.map(|member| member.address.0));
-    let address = address.ok_or_else(|| "the leader's address is not known".to_owned())?;
+    let address = address.ok_or_else(|| "the address of the quorum leader is unknown".to_owned())?;
     let body = Join {
         is_forwarded: true,
         ..join
@@ -172,7 +172,7 @@ fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
         .filter(|broker| !broker.fenced)?;
     (running.directory_id != member.directory_id).then(|| {
         format!(
-            "node {} runs with directory {}, and this is {}: if that is another process, one of the two needs another node.id; if it has ended, this one is taken in when its session is over",
+            "node {} is registered with directory {}, but this process has directory {}; if both are running, give one a different node.id; if the other has ended, this one joins when that broker's session expires",
             member.node_id, running.directory_id, member.directory_id
         )
     })
@@ -255,7 +255,7 @@ pub(crate) async fn run(
         let change = is_local.then(|| next_change(&quorum, &directory, &is_gone));
         if let Some(change) = change.flatten() {
             if let Err(error) = carry_out(&raft, &change).await {
-                tracing::warn!(event = "members_not_changed", %error, "the members of the metadata quorum are not what they should be; it is tried again");
+                tracing::warn!(event = "members_not_changed", %error, "cannot change the members of the metadata quorum; retrying");
             }
             if matches!(change, Change::NotYet) {
                 clock.sleep_until(clock.now() + AGAIN).await;
@@ -283,12 +283,12 @@ async fn carry_out(raft: &RaftNode, change: &Change) -> Result<(), MembershipErr
                 tracing::info!(
                     event = "voters_changed",
                     voters = voters.join(","),
-                    "the metadata quorum has other voters"
+                    "the voters of the metadata quorum changed"
                 );
             }
             Change::Forget(member) => {
                 raft.remove_learner(*member).await?;
-                tracing::info!(event = "member_forgotten", %member, "a directory that is gone is no member any more");
+                tracing::info!(event = "member_forgotten", %member, "removed a replaced or unregistered member from the metadata quorum");
             }
             Change::NotYet => {}
         }

@@ -97,13 +97,13 @@ impl fmt::Display for ImageAge {
             None => f.write_str("metadata index none")?,
         }
         if self.behind() > 0 {
-            write!(f, ", {} behind", self.behind())?;
+            write!(f, ", {} entries behind", self.behind())?;
         }
         match self.contact_ago {
             // A lone node hears only itself.
             Some(Duration::ZERO) => Ok(()),
-            Some(ago) => write!(f, ", its leader heard {} ms ago", ago.as_millis()),
-            None => f.write_str(", its leader not heard yet"),
+            Some(ago) => write!(f, ", last contact with the controller {} ms ago", ago.as_millis()),
+            None => f.write_str(", no contact with the controller yet"),
         }
     }
 }
@@ -161,7 +161,7 @@ impl QuorumClient {
         let answered = call.await.map_err(|error| error.to_string());
         let told = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
         told.inspect_err(|error| {
-            tracing::debug!(event = "quorum_unknown", node = %leader.node_id, error, "the leader does not tell of the quorum");
+            tracing::debug!(event = "quorum_unknown", node = %leader.node_id, error, "cannot get the quorum state from its leader");
         })
         .ok()
     }
@@ -208,7 +208,7 @@ pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
     let quorum = led(&raft.metrics(), peers);
     quorum
         .map(|quorum| encode(&quorum))
-        .ok_or_else(|| "this node does not lead the metadata log".to_owned())
+        .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
 }
 
 fn is_led_here(state: &QuorumState) -> bool {

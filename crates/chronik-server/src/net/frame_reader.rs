@@ -63,15 +63,15 @@ impl fmt::Display for ReadEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("closed by the client"),
-            Self::Io(error) => write!(f, "reading failed: {error}"),
-            Self::InvalidSize(size) => write!(f, "a frame claims {size} bytes"),
+            Self::Io(error) => write!(f, "read failed: {error}"),
+            Self::InvalidSize(size) => write!(f, "invalid request size of {size} bytes"),
             Self::TooLarge { size, max, api_key } => write!(
                 f,
-                "a frame of {size} bytes for api key {api_key} exceeds the limit of {max}"
+                "a request of {size} bytes for API key {api_key} exceeds the limit of {max}"
             ),
             Self::Stalled => write!(
                 f,
-                "a frame made no progress for {} s",
+                "timed out: no more bytes of the request arrived for {} s",
                 PROGRESS_TIMEOUT.as_secs()
             ),
         }
@@ -124,7 +124,7 @@ impl FrameReader {
             self.body = Some(self.reserve_body().await?);
         }
         let Some(body) = &mut self.body else {
-            unreachable!("the body was made above")
+            unreachable!("the body was allocated above")
         };
         while body.bytes.len() < body.size {
             let left = body.size - body.bytes.len();

@@ -42,21 +42,21 @@ pub(crate) enum WriteEnd {
 impl fmt::Display for WriteEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Io(error) => write!(f, "writing failed: {error}"),
-            Self::Records(error) => write!(f, "the records of a reply cannot be read: {error}"),
+            Self::Io(error) => write!(f, "write failed: {error}"),
+            Self::Records(error) => write!(f, "cannot read the records of a response: {error}"),
             Self::Stalled => write!(
                 f,
-                "the client took no byte of its reply for {} s",
+                "the client read nothing of its response for {} s",
                 STALL_MAX.as_secs()
             ),
             Self::TooSlow(bytes) => write!(
                 f,
-                "the client took {bytes} bytes of its reply in {} s, while others wait for memory",
+                "the client read only {bytes} bytes of its response in {} s while other requests wait for memory",
                 STEP.as_secs()
             ),
             Self::NoRoom(bytes) => write!(
                 f,
-                "the client did not take {bytes} bytes of its reply, and there is no room to keep them"
+                "the client has not read {bytes} bytes of its response, and the memory budget cannot hold them"
             ),
         }
     }

@@ -51,7 +51,7 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
             }
             if endpoint.is_wildcard() {
                 endpoint.host = chronik_io::host_name();
-                tracing::warn!(event = "advertised_guess", listener = %listener.name, advertised = %endpoint, "no advertised address for a wildcard listener: clients are told the host name");
+                tracing::warn!(event = "advertised_guess", listener = %listener.name, advertised = %endpoint, "a wildcard listener has no advertised address, so the host name is advertised; set advertised.listeners to override it");
             }
             endpoint
         })

@@ -40,17 +40,17 @@ impl fmt::Display for StartError {
             Self::Metadata(error) => error.fmt(f),
             Self::NoMetadata(dir) => write!(
                 f,
-                "{} has partitions, and its metadata log is missing or empty. {MOVE_ASIDE}",
+                "{} has partitions, but its metadata log is missing or empty. {MOVE_ASIDE}",
                 dir.display()
             ),
             Self::Bind(error) => error.fmt(f),
             Self::NoSecret(endpoint) => write!(
                 f,
-                "{endpoint} is for the nodes of a cluster and not a loopback address: give all of them the same --cluster-secret-file"
+                "the internal listener {endpoint} is not on a loopback address and needs a cluster secret; give all nodes the same --cluster-secret-file"
             ),
             Self::NotListed(node, voters) => write!(
                 f,
-                "the data directory is in no cluster, and node {node} is not among the voters that form one, {}: pass --join HOST:PORT of one of their nodes, or another --node-id",
+                "the data directory belongs to no cluster, and node {node} is not among the initial voters {}; pass --join HOST:PORT of a node of the cluster, or a different --node-id",
                 formation::list(voters)
             ),
         }

@@ -51,7 +51,7 @@ pub(super) async fn recover(
             logs = report.logs,
             journal_frames = report.journal_frames,
             appends_redone = report.appends_redone,
-            "the node had not stopped cleanly: its logs are as of the journal's last whole frame"
+            "recovered from an unclean shutdown: the logs are restored up to the last complete journal frame"
         );
     }
     Ok((logs, report))
@@ -93,7 +93,7 @@ fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
         tracing::warn!(
             event = "weak_storage",
             kind,
-            "the data directory is on a filesystem whose sync promises little"
+            "the data directory is on a filesystem where fsync may not make data durable"
         );
     }
 }

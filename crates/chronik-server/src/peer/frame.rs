@@ -52,7 +52,7 @@ pub(crate) async fn read(
 ) -> io::Result<Bytes> {
     let len = from.read_u32().await? as usize;
     if len > bytes_max {
-        return Err(invalid("a frame is too long"));
+        return Err(invalid("frame too long"));
     }
     let mut body = BytesMut::with_capacity(len.min(READ_BYTES));
     let mut left = from.take(len as u64);
@@ -144,7 +144,7 @@ async fn write_all(
 
 fn head<const N: usize>(frame: &mut Bytes) -> io::Result<[u8; N]> {
     if frame.len() < N {
-        return Err(invalid("a frame is too short"));
+        return Err(invalid("frame too short"));
     }
     let head = frame.split_to(N);
     Ok(std::array::from_fn(|at| head[at]))
@@ -153,7 +153,7 @@ fn head<const N: usize>(frame: &mut Bytes) -> io::Result<[u8; N]> {
 fn length(bytes: usize) -> io::Result<u32> {
     match u32::try_from(bytes) {
         Ok(length) if bytes <= BODY_BYTES_MAX + REQUEST_HEAD => Ok(length),
-        _ => Err(invalid("a message is too long to be sent")),
+        _ => Err(invalid("message too large to send")),
     }
 }
 

@@ -95,10 +95,10 @@ impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
-            Self::Malformed(error) => write!(f, "no node of Chronik: {error}"),
-            Self::NotProven => f.write_str("the cluster's secret is another one"),
+            Self::Malformed(error) => write!(f, "malformed handshake, the peer is not a Chronik node: {error}"),
+            Self::NotProven => f.write_str("authentication failed: the cluster secrets differ"),
             Self::Refused(why) => f.write_str(why),
-            Self::TimedOut => f.write_str("no hello in time"),
+            Self::TimedOut => f.write_str("the handshake timed out"),
         }
     }
 }
@@ -210,7 +210,7 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
     }
     if peer.member.node_id == own && peer.member != me.member {
         return Err(format!(
-            "two nodes claim to be node {own}: directories {} and {}",
+            "duplicate node.id {own}: used by directories {} and {}",
             me.member.directory_id, peer.member.directory_id
         ));
     }
@@ -218,7 +218,7 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
         // Voters must be able to talk about which cluster it is to be.
         (Some(ours), Some(theirs)) if ours != theirs && channel != Channel::Control => {
             Err(format!(
-                "node {own} is in another cluster than node {}: {ours}, not {theirs}",
+                "cluster id mismatch between node {own} and node {}: {ours} and {theirs}",
                 peer.member.node_id
             ))
         }
@@ -230,7 +230,7 @@ fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Channel), DecodeError>
     let mut r = Reader::new(hello);
     check_version(r.u8()?)?;
     let channel = Channel::from_code(r.u8()?).ok_or(DecodeError::Invalid {
-        what: "a connection's class",
+        what: "connection channel",
     })?;
     let peer = read_identity(&mut r)?;
     let to = r.node()?;
@@ -244,7 +244,7 @@ fn check_version(version: u8) -> Result<(), DecodeError> {
         return Ok(());
     }
     Err(DecodeError::UnsupportedVersion {
-        what: "a hello between nodes",
+        what: "the handshake",
         version,
         newest: VERSION,
     })

@@ -60,7 +60,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
                 caller.contacts.ended(node);
             }
             Err(why) => {
-                tracing::debug!(event = "peer_unreachable", %node, address, class = ?channel, why, "no connection to a node");
+                tracing::debug!(event = "peer_unreachable", %node, address, class = ?channel, why, "cannot connect to a node");
                 inbox.close();
                 while let Some(message) = inbox.recv().await {
                     let _ = message
@@ -82,7 +82,7 @@ async fn connect(
     let connected = tokio::time::timeout(CONNECT_MAX, net::connect(address));
     let mut stream = connected
         .await
-        .map_err(|_| "no connection in time".to_owned())?
+        .map_err(|_| "the connection attempt timed out".to_owned())?
         .map_err(|error| error.to_string())?;
     let me = caller.identity();
     let introduced =
@@ -102,7 +102,7 @@ async fn connect(
                 handshake::HandshakeError::Refused(_) | handshake::HandshakeError::NotProven
             );
             if is_refusal && caller.contacts.refused(address, &error.to_string()) {
-                tracing::warn!(event = "peer_refused", %node, address, %error, "a node does not talk to this one");
+                tracing::warn!(event = "peer_refused", %node, address, %error, "a node rejected the handshake");
             }
             Err(error.to_string())
         }

@@ -166,7 +166,7 @@ impl Peers {
         Box::pin(async move {
             sent?;
             answer.await.unwrap_or_else(|_| {
-                let why = "the connection broke".to_owned();
+                let why = "the connection was lost".to_owned();
                 Err(TransportError::Interrupted(why))
             })
         })
@@ -200,7 +200,7 @@ impl Peers {
             match outbox.try_send(message) {
                 Ok(()) => return Ok(()),
                 Err(TrySendError::Full(_)) => {
-                    let why = "too much waits to be sent".to_owned();
+                    let why = "the send queue is full".to_owned();
                     return Err(TransportError::Unreachable(why));
                 }
                 Err(TrySendError::Closed(unsent)) => {

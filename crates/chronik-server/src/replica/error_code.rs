@@ -98,7 +98,7 @@ impl From<&Rejected> for Failure {
             ),
             Rejected::BaseOffset(found) => Self::with(
                 ErrorCode::InvalidRecord,
-                format!("the base offset of a produced batch is 0, not {found}"),
+                format!("the base offset of a produced batch must be 0, not {found}"),
             ),
             Rejected::ZstdTooEarly => Self::with(
                 ErrorCode::UnsupportedCompressionType,
@@ -119,12 +119,12 @@ impl From<&Rejected> for Failure {
             ),
             Rejected::DiskReserve => Self::with(
                 ErrorCode::KafkaStorageError,
-                "the disk is full up to its reserve",
+                "disk full: free space is below the reserve",
             ),
             // Retriable for every client: the batches before it are done then.
             Rejected::DecompressionLimitExceeded => Self::with(
                 ErrorCode::RequestTimedOut,
-                "the request's other batches took all that may be opened for one request",
+                "the other batches of this request used up its decompression limit",
             ),
         }
     }
@@ -175,7 +175,7 @@ impl From<&ProduceError> for Failure {
                 Self::with(
                     ErrorCode::NotEnoughReplicas,
                     format!(
-                        "{in_sync} replicas are in sync, min.insync.replicas is {}",
+                        "the ISR has {in_sync} replica(s), but min.insync.replicas is {}",
                         required.0
                     ),
                 )

@@ -65,12 +65,12 @@ impl HighWatermarks {
         });
         let before = match text {
             Ok(text) => parse(&text).unwrap_or_else(|| {
-                tracing::debug!(path = %path.display(), "not a whole file: taken for none");
+                tracing::debug!(path = %path.display(), "ignoring an incomplete high watermark checkpoint");
                 BTreeMap::new()
             }),
             Err(error) => {
                 if error.kind() != io::ErrorKind::NotFound {
-                    tracing::debug!(path = %path.display(), %error, "taken for none");
+                    tracing::debug!(path = %path.display(), %error, "ignoring an unreadable high watermark checkpoint");
                 }
                 BTreeMap::new()
             }
@@ -158,7 +158,7 @@ impl HighWatermarks {
         };
         if let Err(error) = write() {
             // A full disk; whoever writes records is told of it.
-            tracing::debug!(path = %self.path.display(), %error, "high watermarks are not written");
+            tracing::debug!(path = %self.path.display(), %error, "cannot write the high watermark checkpoint");
         }
     }
 }

@@ -312,7 +312,7 @@ impl Partition {
         let is_sole = registration.replicas.len() == 1;
         let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
-            tracing::warn!(event = "unclean_leader", partition = %self.name(), log_end = %offsets.log_end, "this node leads although it may lack acknowledged records: nobody was there who had all of them");
+            tracing::warn!(event = "unclean_leader", partition = %self.name(), log_end = %offsets.log_end, "unclean leader election: this node is the leader but may lack acknowledged records, because no complete replica was available");
         }
         let log = LeaderLog {
             durable_end: offsets.durable_end,

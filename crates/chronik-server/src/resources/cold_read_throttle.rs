@@ -54,7 +54,7 @@ impl ColdReadThrottle {
         if clock.now() < due && self.is_written(clock.now()) {
             clock.sleep_until(due).await;
         }
-        turn.expect("nobody closes it")
+        turn.expect("the semaphore is never closed")
     }
 
     /// Counts what was read: the next turn comes later for it.

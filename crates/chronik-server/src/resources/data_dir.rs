@@ -78,7 +78,7 @@ impl fmt::Display for DataDirError {
             ),
             Self::Foreign(path, name) => write!(
                 f,
-                "{} is not a Chronik data directory (it holds {name:?} and no {FILE}); choose an empty --data-dir",
+                "{} is not a Chronik data directory (it contains {name:?} and no {FILE}); choose an empty --data-dir",
                 path.display()
             ),
             Self::Kafka(path) => write!(
@@ -88,12 +88,12 @@ impl fmt::Display for DataDirError {
             ),
             Self::Newer(path, format) => write!(
                 f,
-                "{} has disk format {format}, newer than {DISK_FORMAT}, which this version writes; start a newer Chronik",
+                "{} has disk format {format}, but this version supports only up to {DISK_FORMAT}; start a newer Chronik",
                 path.display()
             ),
             Self::OtherNode(path, theirs, ours) => write!(
                 f,
-                "{} belongs to node {theirs}, and this is node {ours}; pass --node-id {theirs} or another --data-dir",
+                "{} belongs to node {theirs}, but this is node {ours}; pass --node-id {theirs} or another --data-dir",
                 path.display()
             ),
             Self::Damaged(path, what) => {
@@ -263,7 +263,7 @@ fn read_identity(
     text: &[u8],
 ) -> Result<(Membership, DirectoryId), DataDirError> {
     let damaged = |what: String| DataDirError::Damaged(path.to_owned(), what);
-    let text = std::str::from_utf8(text).map_err(|_| damaged("it is not text".to_owned()))?;
+    let text = std::str::from_utf8(text).map_err(|_| damaged("it is not UTF-8 text".to_owned()))?;
     let values: BTreeMap<&str, &str> = text
         .lines()
         .filter(|line| !line.starts_with('#'))
@@ -278,7 +278,7 @@ fn read_identity(
     let number = |name: &str| {
         value(name)?
             .parse::<u32>()
-            .map_err(|_| damaged(format!("{name} is no number")))
+            .map_err(|_| damaged(format!("{name} is not a number")))
     };
     if !values.contains_key("chronik.format") {
         return Err(DataDirError::Kafka(path.to_owned()));
@@ -289,7 +289,7 @@ fn read_identity(
     }
     let node_of = |name: &str| {
         let number = value(name)?.parse().map(NodeId::new);
-        number.map_err(|_| damaged(format!("{name} is no number")))
+        number.map_err(|_| damaged(format!("{name} is not a number")))
     };
     let theirs = node_of("node.id")?;
     if theirs != node {
@@ -298,7 +298,7 @@ fn read_identity(
     let id = |name: &str| {
         value(name)?
             .parse()
-            .map_err(|_| damaged(format!("{name} is no uuid")))
+            .map_err(|_| damaged(format!("{name} is not a UUID")))
     };
     let directory_id = DirectoryId::new(id("directory.id")?);
     if !values.contains_key("cluster.id") {

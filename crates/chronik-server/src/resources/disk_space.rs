@@ -111,14 +111,14 @@ impl DiskSpace {
                     event = "disk_full",
                     available = space.available,
                     reserve,
-                    "the disk is full up to its reserve: produce is refused until space is freed"
+                    "disk full: free space is below the reserve; rejecting produce requests until space is freed"
                 );
             } else {
                 tracing::info!(
                     event = "disk_freed",
                     available = space.available,
                     reserve,
-                    "there is space again: produce is accepted"
+                    "disk space is available again; accepting produce requests"
                 );
             }
         }

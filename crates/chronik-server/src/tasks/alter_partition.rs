@@ -39,7 +39,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
             };
             let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
             if let Err(code) = &answer {
-                tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "a proposal of in-sync replicas came to nothing");
+                tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "an ISR change (AlterPartition) failed");
             }
             partition.on_proposal_answered(proposal, answer.as_ref().map_err(|code| *code));
         }
@@ -90,6 +90,6 @@ async fn propose(
             Ok(partitions.collect())
         }
         ControllerResponse::AlterPartition(Err(error)) => Err(error.code),
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     }
 }

@@ -80,15 +80,15 @@ pub(crate) async fn run(node: Arc<Broker>) {
             Err(Failed::Answer(error)) if told == Some(error.code) => {}
             Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
                 told = Some(error.code);
-                tracing::warn!(event = "duplicate_node", %error, "this node is registered with another directory: waiting until that one's session has ended");
+                tracing::warn!(event = "duplicate_node", %error, "duplicate node.id: it is registered with a different data directory; waiting for that broker's session to expire");
             }
             Err(Failed::Answer(error)) if error.code == ErrorCode::InvalidRegistration => {
                 told = Some(error.code);
-                tracing::warn!(event = "duplicate_directory", %error, "the data directory is a copy of another node's: start this node with an empty one, or unregister the other if that is gone for good");
+                tracing::warn!(event = "duplicate_directory", %error, "duplicate directory id: the data directory was copied from another node; start this node with an empty one, or unregister the other node if it is permanently gone");
             }
             Err(Failed::Answer(error)) if error.code == ErrorCode::UnsupportedVersion => {
                 told = Some(error.code);
-                tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not work at the cluster's feature levels: run the version that the other nodes have");
+                tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not support the cluster's feature levels; run the same version as the other nodes");
             }
             Err(failed) => {
                 tracing::debug!(event = "lifecycle_retry", stage = %node.health.stage(), "{failed}");
@@ -103,9 +103,9 @@ pub(crate) async fn run(node: Arc<Broker>) {
 async fn log_first_steps(node: &Broker) {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
-    tracing::info!(event = "in_cluster", %cluster_id, node_id = %node.config.node_id, "this node belongs to a cluster");
+    tracing::info!(event = "in_cluster", %cluster_id, node_id = %node.config.node_id, "this node is a member of a cluster");
     let leader = node.controller.leader().await;
-    tracing::info!(event = "leader_known", %leader, "the metadata log has a leader");
+    tracing::info!(event = "leader_known", %leader, "the metadata quorum has a leader");
 }
 
 async fn attempt(node: &Broker) -> Result<BrokerEpoch, Failed> {
@@ -129,7 +129,7 @@ async fn begin(node: &Broker) -> Result<BrokerEpoch, Failed> {
     form(node, cluster_id).await?;
     node.health.enter(Stage::Registering);
     let (index, broker_epoch) = register(node, cluster_id).await?;
-    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered");
+    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered with a new broker epoch");
     // At once: the metadata log does not come any more if another process replaces this one now.
     node.broker_epoch.send_replace(Some(broker_epoch));
     node.health.enter(Stage::CatchingUp);
@@ -160,14 +160,14 @@ async fn heartbeat_loop(node: &Broker, broker_epoch: BrokerEpoch) {
         if hangs && !is_hung {
             tracing::error!(
                 event = "disk_hangs",
-                "a write of the journal does not end: others take over unless it does soon"
+                "a journal write is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
             );
         }
         is_hung = hangs;
         if ours.fenced && !ours.shutting_down && !is_hung {
             tracing::warn!(
                 event = "was_fenced",
-                "the cluster had not heard of this broker for too long"
+                "this broker was fenced because the controller missed its heartbeats; requesting to be unfenced"
             );
             let unfenced = set_status(node, broker_epoch, WantedStatus::Unfenced);
             if !matches!(tokio::time::timeout(RETRY_MAX, unfenced).await, Ok(Ok(()))) {
@@ -247,7 +247,7 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
         if let Err(failed) = set_status(node, broker_epoch, WantedStatus::ShuttingDown).await {
             tracing::warn!(
                 event = "not_handed_over",
-                "partitions are not handed over: {failed}"
+                "controlled shutdown failed, leadership was not transferred: {failed}"
             );
         }
         let mut leadership = raft.leadership();
@@ -268,14 +268,14 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
         if let Err(failed) = set_status(node, broker_epoch, WantedStatus::Fenced).await {
             tracing::debug!(
                 event = "not_signed_off",
-                "the cluster learns later that this node is gone: {failed}"
+                "cannot notify the controller of the shutdown; it will fence this broker later: {failed}"
             );
         }
     };
     if tokio::time::timeout(LEAVE_MAX, left).await.is_err() {
         tracing::warn!(
             event = "not_handed_over",
-            "handing over takes too long: others will notice that this node is gone"
+            "controlled shutdown timed out; leadership moves when the controller fences this broker"
         );
     }
 }
@@ -293,7 +293,7 @@ async fn set_status(
     let (index, response) = submit(node, request).await?;
     match response {
         ControllerResponse::UpdateBrokerStatus(result) => result.map_err(Failed::Answer)?,
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     }
     node.published(index).await;
     Ok(())
@@ -343,7 +343,7 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     let (index, response) = submit(node, request).await?;
     match response {
         ControllerResponse::CreateCluster(result) => result.map_err(Failed::Answer)?,
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     }
     node.published(index).await;
     Ok(())
@@ -366,7 +366,7 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
                 event = "min_isr_kept",
                 asked = own,
                 value = kept,
-                "min.insync.replicas of this node's settings has no effect, because the cluster has a value: correct the settings, or change it with `chronik config set --cluster min.insync.replicas=N`"
+                "ignoring min.insync.replicas in this node's settings, because the cluster has a different value; correct the settings, or change the cluster's value with `chronik config set --cluster min.insync.replicas=N`"
             );
         }
         return Ok(());
@@ -385,11 +385,11 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
         ControllerResponse::IncrementalAlterConfigs(results) => {
             for (_, result) in results {
                 if let Err(error) = result {
-                    tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas of this node's settings counts for no topic");
+                    tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas in this node's settings was rejected as the cluster default and has no effect");
                 }
             }
         }
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     }
     node.published(index).await;
     Ok(())
@@ -427,6 +427,6 @@ async fn register(node: &Broker, cluster_id: ClusterId) -> Result<(LogIndex, Bro
     match response {
         ControllerResponse::RegisterBroker(Ok(broker_epoch)) => Ok((index, broker_epoch)),
         ControllerResponse::RegisterBroker(Err(error)) => Err(Failed::Answer(error)),
-        _ => unreachable!("the controller answers what was asked"),
+        _ => unreachable!("the controller's response has the type of its request"),
     }
 }

@@ -55,7 +55,7 @@ async fn probe(node: &Broker, sessions: &BrokerSessions, suspect: NodeId) {
     if refused < REFUSED {
         return;
     }
-    tracing::info!(event = "broker_gone", node = %suspect, incarnation = %broker_epoch, "nobody listens where a broker did");
+    tracing::info!(event = "broker_gone", node = %suspect, incarnation = %broker_epoch, "a broker refuses connections, so its process has ended; fencing it");
     sessions.gone(suspect, broker_epoch, node.env.clock.now());
 }
 

@@ -35,7 +35,7 @@ async fn balance(node: &Broker, raft: &RaftNode) {
                         tracing::info!(
                             event = "leaders_balanced",
                             moved = balanced.moved,
-                            "preferred replicas lead again"
+                            "moved leadership back to the preferred replicas"
                         );
                     }
                     balanced.are_more
@@ -69,7 +69,7 @@ async fn raise(node: &Broker, raft: &RaftNode) {
                 tracing::info!(
                     event = "replicas_added",
                     topic = CONSUMER_OFFSETS,
-                    "a topic gets replicas that it lacked"
+                    "increasing the replication factor of an internal topic"
                 );
             }
         }

@@ -30,10 +30,10 @@ impl fmt::Display for Stage {
         f.write_str(match self {
             Self::Starting => "opening the data directory",
             Self::Recovering => "recovering logs",
-            Self::Joining => "waiting for a leader of the metadata log",
+            Self::Joining => "waiting for a leader of the metadata quorum",
             Self::Registering => "registering with the controller",
             Self::CatchingUp => {
-                "waiting for the metadata image to reach this broker's registration"
+                "catching up with the cluster metadata"
             }
             Self::Ready => "ready",
             Self::Stopping => "stopping",

@@ -132,7 +132,7 @@ pub(crate) fn validate_levels(
         // Those that have a level already can be changed however many there are.
         if after.len() > LEVELS_MAX.max(known.len()) {
             return Err(refused(format!(
-                "More than {LEVELS_MAX} loggers have a level"
+                "Cannot set a level for more than {LEVELS_MAX} loggers"
             )));
         }
         changes.push((name, level));

@@ -47,7 +47,7 @@ impl fmt::Display for CleanError {
         match self {
             Self::File(error) => error.fmt(f),
             Self::Corrupt(corruption) => corruption.fmt(f),
-            Self::Changed => f.write_str("the log changed meanwhile"),
+            Self::Changed => f.write_str("the log changed during compaction"),
         }
     }
 }
@@ -100,8 +100,8 @@ impl Source {
             }
             match Header::parse(&bytes) {
                 Some(header) if header.size > want && header.size <= left => want = header.size,
-                Some(_) => return Err(self.corrupt(position, "a batch is cut off")),
-                None => return Err(self.corrupt(position, "no batch begins here")),
+                Some(_) => return Err(self.corrupt(position, "truncated batch")),
+                None => return Err(self.corrupt(position, "invalid batch header")),
             }
         }
     }
@@ -159,10 +159,10 @@ impl Walk {
                 let position = self.position + at as u64;
                 let batch = bytes.slice(at..at + header.size);
                 if !header.checksum_fits(&batch) {
-                    return Err(source.corrupt(position, "the batch's checksum does not fit"));
+                    return Err(source.corrupt(position, "batch checksum mismatch"));
                 }
                 if header.base_offset < self.end.max(source.base) {
-                    let reason = format!("offset {} after {}", header.base_offset, self.end);
+                    let reason = format!("offset {} is out of order: expected at least {}", header.base_offset, self.end);
                     return Err(source.corrupt(position, reason));
                 }
                 self.end = header.next_offset();

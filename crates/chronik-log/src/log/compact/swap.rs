@@ -105,7 +105,7 @@ impl PartitionLog {
         self.check_there(&state)?;
         let at = state
             .group_at(group)
-            .expect("nothing takes segments away during a swap");
+            .expect("no segment is removed during a swap");
         let disk = &*self.shared.env.disk;
         for old in group {
             self.delete_file_later(&file_name(old.base, ".log"))?;
@@ -136,7 +136,7 @@ impl PartitionLog {
             .segments
             .iter_mut()
             .find(|segment| segment.base == base)
-            .expect("nothing takes segments away during a swap");
+            .expect("no segment is removed during a swap");
         let path = self.dir.join(file_name(base, ".log"));
         let renamed = self.shared.env.disk.rename(&segment.path, &path);
         renamed.map_err(|e| FileError::new("rename", &path, e))?;
@@ -197,7 +197,7 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
             .map_err(|e| FileError::new("list", &dir, e))?;
         for entry in &files {
             if let Some((base, end)) = parse_swap(&entry.name) {
-                tracing::info!(event = "compaction_finished", swap = entry.name, dir = %dir.display(), "finishing a compaction");
+                tracing::info!(event = "compaction_finished", swap = entry.name, dir = %dir.display(), "completing an interrupted compaction");
                 finish(disk, &dir, &files, base, end).await?;
             }
         }

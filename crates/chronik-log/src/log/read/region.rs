@@ -77,11 +77,11 @@ impl FileRegion {
         let len = self.len.min(bytes_max);
         let bytes = read_up_to(&*self.file, self.position, len)?;
         if !self.is_valid() {
-            return Err(io::Error::other("the log was truncated meanwhile"));
+            return Err(io::Error::other("the log was truncated during the read"));
         }
         match bytes.len() == len {
             true => Ok(bytes),
-            false => Err(io::Error::other("the segment was removed meanwhile")),
+            false => Err(io::Error::other("the segment was deleted during the read")),
         }
     }
 }

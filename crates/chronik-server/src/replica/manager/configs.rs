@@ -59,12 +59,12 @@ impl ReplicaManager {
         let (topic, partition) = (&held.topic, held.partition);
         match held.set_durability(class).await {
             Ok(()) => {
-                tracing::info!(event = "durability_changed", %topic, %partition, durability = %class, "the durability class changed");
+                tracing::info!(event = "durability_changed", %topic, %partition, durability = %class, "the partition's durability changed");
             }
             Err(error) => {
                 self.has_pending_durability.store(true, Ordering::Relaxed);
                 if held.set_pending_durability(Some(class)).is_none() {
-                    tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "the durability class stays for now");
+                    tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "cannot change the partition's durability; retrying");
                 }
             }
         }

@@ -40,7 +40,7 @@ impl ReplicaManager {
             topic.is_none_or(|topic| topic.partition(key.partition).is_none())
         });
         let strays: Vec<TopicIdPartition> = strays
-            .inspect(|key| tracing::info!(event = "stray_log", topic = %key.topic, partition = %key.partition, "deleting the log of a deleted topic"))
+            .inspect(|key| tracing::info!(event = "stray_log", topic = %key.topic, partition = %key.partition, "deleting the stray log of a deleted topic"))
             .map(|key| (key.topic_id, key.partition))
             .collect();
         self.delete_logs(strays).await;
@@ -78,7 +78,7 @@ impl ReplicaManager {
 
     async fn delete_moved(&self, moved: Vec<Arc<PartitionLog>>) {
         let keys = moved.iter().map(|log| log.key());
-        let keys = keys.inspect(|key| tracing::info!(event = "replica_deleted", topic = %key.topic, partition = %key.partition, "other nodes have the partition now: its log here is deleted"));
+        let keys = keys.inspect(|key| tracing::info!(event = "replica_deleted", topic = %key.topic, partition = %key.partition, "the partition was reassigned to other nodes; deleting the local replica"));
         let keys = keys.map(|key| (key.topic_id, key.partition)).collect();
         self.delete_logs(keys).await;
     }
@@ -96,11 +96,11 @@ impl ReplicaManager {
                 } = log.key();
                 match manager.set_aside(*topic_id, *partition).await {
                     Ok(Some(directory)) => {
-                        tracing::warn!(event = "replica_set_aside", %topic, %partition, directory, "other nodes have the partition now and may lack what this one had: its log here is kept under another name")
+                        tracing::warn!(event = "replica_set_aside", %topic, %partition, directory, "the partition was reassigned to nodes that may lack records of this replica; keeping its log as a stray directory")
                     }
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::error!(event = "log_not_set_aside", %topic, %partition, %error, "cannot set a log aside")
+                        tracing::error!(event = "log_not_set_aside", %topic, %partition, %error, "cannot rename a log to a stray directory")
                     }
                 }
             });
@@ -121,7 +121,7 @@ impl ReplicaManager {
             let log = self.logs.get(key.0, key.1);
             return self.set_aside(log.into_iter().collect()).await;
         }
-        tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "a damaged log is deleted and copied anew from its leader");
+        tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "deleting a corrupt log to replicate it again from the leader");
         self.delete_logs(vec![key]).await;
     }
 

@@ -215,7 +215,7 @@ impl Partition {
                 truncate_to,
                 high_watermark,
             } => {
-                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks what this replica knows to be committed: its log is left as it is");
+                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks committed records that this follower has; refusing to truncate the log");
                 AfterFetch::Changing
             }
         }
@@ -232,7 +232,7 @@ impl Partition {
             .log
             .append_as_follower(wall, up_to_epoch(records, epoch_max));
         appended.map(drop).map_err(|error| {
-            tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "records of the leader cannot be appended; it is tried again");
+            tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
             match error {
                 // There may be no room, or no descriptor.
                 AppendError::Storage(_) => DISK_FULL_PAUSE,
@@ -261,7 +261,7 @@ impl Partition {
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(event = "log_start_not_moved", partition = %partition.name(), %error, "the log's start stays until the leader tells it again");
+                        tracing::debug!(event = "log_start_not_moved", partition = %partition.name(), %error, "cannot advance the log start offset; retrying when the leader sends it again");
                     }
                 }
             });
@@ -286,11 +286,11 @@ impl Partition {
         tokio::spawn(async move {
             let done = match change {
                 Change::Truncate(to) => {
-                    tracing::info!(event = "truncating", partition = %partition.name(), %to, "the log is cut where the leader's is another one");
+                    tracing::info!(event = "truncating", partition = %partition.name(), %to, "truncating the log to where it diverges from the leader's");
                     partition.log.truncate(to).await.map(drop)
                 }
                 Change::Reset(to) => {
-                    tracing::info!(event = "resetting", partition = %partition.name(), %to, "the log begins anew where the leader's does");
+                    tracing::info!(event = "resetting", partition = %partition.name(), %to, "truncating the whole log to restart at the leader's log start offset");
                     partition.log.reset(to).await
                 }
             };
@@ -325,7 +325,7 @@ impl Partition {
             (until, source)
         };
         if let Err(error) = done {
-            tracing::warn!(event = "log_not_cut", partition = %self.name(), %error, "the log cannot be cut; it is tried again");
+            tracing::warn!(event = "log_not_cut", partition = %self.name(), %error, "cannot truncate the log; retrying");
         }
         if let Some(until) = until {
             clock.sleep_until(until + Duration::from_millis(1)).await;

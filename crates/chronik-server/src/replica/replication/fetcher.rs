@@ -159,7 +159,7 @@ impl Fetcher {
                 (pause, told) = (RETRY_MIN, false);
             }
             if !told {
-                tracing::info!(event = "replica_fetcher_waits", leader = %self.leader, why, "cannot copy from a node");
+                tracing::info!(event = "replica_fetcher_waits", leader = %self.leader, why, "cannot replicate from the leader; retrying");
                 told = true;
             }
             let clock = &self.env.clock;
@@ -212,7 +212,7 @@ impl Fetcher {
 
     fn send(&self, request: &ReplicaFetchRequest) -> Result<TransportFuture, String> {
         let address = self.peers.address(self.leader);
-        let address = address.ok_or_else(|| "its address is not known".to_owned())?;
+        let address = address.ok_or_else(|| "the leader's address is unknown".to_owned())?;
         let (channel, key) = (Channel::Replication, PeerApiKey::ReplicaFetch);
         Ok(self
             .peers

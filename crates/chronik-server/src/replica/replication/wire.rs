@@ -178,7 +178,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
     let mut parts = r.list(|r| {
         let (index, number) = (r.u32()?, r.u32()?);
         let error = ErrorCode::from_code(r.i16()?).ok_or(DecodeError::Invalid {
-            what: "an error code",
+            what: "error code",
         })?;
         let diverging = r.option(|r| {
             Ok(Diverging {
@@ -207,7 +207,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
     for (part, len) in &mut parts {
         let end = at.checked_add(*len).filter(|end| *end <= bytes.len());
         let end = end.ok_or(DecodeError::Invalid {
-            what: "the length of records",
+            what: "records length",
         })?;
         part.records = bytes.slice(at..end);
         at = end;
