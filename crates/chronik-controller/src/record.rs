@@ -607,9 +607,7 @@ impl ConfigResource {
 }
 
 pub(crate) fn read_topic_name(r: &mut Reader<'_>) -> Result<TopicName, DecodeError> {
-    TopicName::new(&r.str()?).map_err(|_| DecodeError::Invalid {
-        what: "topic name",
-    })
+    TopicName::new(&r.str()?).map_err(|_| DecodeError::Invalid { what: "topic name" })
 }
 
 pub(crate) fn durability_number(durability: Durability) -> u8 {
@@ -623,8 +621,6 @@ pub(crate) fn durability_from_number(number: u8) -> Result<Durability, DecodeErr
     match number {
         0 => Ok(Durability::QuorumFsync),
         1 => Ok(Durability::QuorumMemory),
-        _ => Err(DecodeError::Invalid {
-            what: "durability",
-        }),
+        _ => Err(DecodeError::Invalid { what: "durability" }),
     }
 }

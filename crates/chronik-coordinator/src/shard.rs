@@ -266,7 +266,10 @@ impl CoordinatorShard for GroupShard {
         if appended.is_ok() {
             for record in &records {
                 let replayed = self.replay(Some(&record.key), record.value.as_ref());
-                debug_assert!(replayed.is_ok(), "a record that this shard wrote must be readable: {replayed:?}");
+                debug_assert!(
+                    replayed.is_ok(),
+                    "a record that this shard wrote must be readable: {replayed:?}"
+                );
             }
         }
         self.step(now, step, appended);
@@ -314,7 +317,10 @@ impl CoordinatorShard for GroupShard {
         assert!(self.shared.records.is_empty(), "a record was not taken");
         for (group, member) in self.shared.parked.values() {
             let view = self.groups.get(group);
-            assert!(view.is_some(), "{member} has a pending request in the deleted group {group}");
+            assert!(
+                view.is_some(),
+                "{member} has a pending request in the deleted group {group}"
+            );
         }
     }
 

@@ -149,7 +149,10 @@ impl fmt::Display for LogError {
         match self {
             Self::Exists(partition) => write!(f, "the log of {partition} exists already"),
             Self::NameTaken(partition) => {
-                write!(f, "the directory of {partition} belongs to a different topic")
+                write!(
+                    f,
+                    "the directory of {partition} belongs to a different topic"
+                )
             }
             Self::Offline(partition) => write!(f, "the log of {partition} is corrupt"),
             Self::NotFound => f.write_str("no such log"),
@@ -158,7 +161,9 @@ impl fmt::Display for LogError {
                 log_start,
                 log_end,
             } => write!(f, "offset {asked} is out of range {log_start}..{log_end}"),
-            Self::Busy => f.write_str("the log is being truncated or deleted, or its durability is changing"),
+            Self::Busy => {
+                f.write_str("the log is being truncated or deleted, or its durability is changing")
+            }
             Self::File(error) => error.fmt(f),
             Self::Corrupt(what) => f.write_str(what),
             Self::Closed => f.write_str("the log manager is closed"),
@@ -227,7 +232,10 @@ impl fmt::Display for AppendError {
             Self::NotContiguous {
                 log_end,
                 base_offset,
-            } => write!(f, "the batch's base offset {base_offset} does not match the log end offset {log_end}"),
+            } => write!(
+                f,
+                "the batch's base offset {base_offset} does not match the log end offset {log_end}"
+            ),
             Self::OutOfOrderSequence {
                 producer_id,
                 expected,
@@ -255,7 +263,9 @@ impl fmt::Display for AppendError {
             ),
             Self::Storage(error) => error.fmt(f),
             Self::Fatal => f.write_str("the node is exiting because its disk failed"),
-            Self::Busy => f.write_str("the log is being truncated or deleted, or its durability is changing"),
+            Self::Busy => {
+                f.write_str("the log is being truncated or deleted, or its durability is changing")
+            }
             Self::Closed => f.write_str("the log is closed"),
         }
     }
@@ -303,7 +313,11 @@ impl fmt::Display for ReadError {
                 log_end,
             } => write!(f, "offset {asked} is out of range {log_start}..{log_end}"),
             Self::Corrupt { path, position } => {
-                write!(f, "{} is corrupt: no valid batch at byte {position}", path.display())
+                write!(
+                    f,
+                    "{} is corrupt: no valid batch at byte {position}",
+                    path.display()
+                )
             }
             Self::File(error) => error.fmt(f),
             Self::Closed => f.write_str("the log is closed"),

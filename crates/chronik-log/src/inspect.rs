@@ -171,7 +171,10 @@ impl Reader<'_> {
             if header.base_offset < end {
                 return Ok(Some((
                     at,
-                    format!("offset {} is out of order: expected at least {end}", header.base_offset),
+                    format!(
+                        "offset {} is out of order: expected at least {end}",
+                        header.base_offset
+                    ),
                 )));
             }
             let producer = header.producer.map_or_else(String::new, |producer| {
@@ -236,10 +239,7 @@ impl Reader<'_> {
             }
             let entry = E::read(chunk);
             if last.is_some_and(|last| last >= entry.key()) {
-                return Ok(Some((
-                    at,
-                    "index entry out of order".to_owned(),
-                )));
+                return Ok(Some((at, "index entry out of order".to_owned())));
             }
             last = Some(entry.key());
             line(&format!("  {at}: {}", describe(&entry)));

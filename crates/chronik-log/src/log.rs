@@ -522,9 +522,18 @@ impl State {
     }
 
     fn check_invariants(&self) {
-        debug_assert!(self.durable_end <= self.log_end, "the durable offset is beyond the log end offset");
-        debug_assert!(self.log_start <= self.log_end, "the log start offset is beyond the log end offset");
-        debug_assert!(self.covered <= self.assigned, "a checkpoint covers an operation that was never made");
+        debug_assert!(
+            self.durable_end <= self.log_end,
+            "the durable offset is beyond the log end offset"
+        );
+        debug_assert!(
+            self.log_start <= self.log_end,
+            "the log start offset is beyond the log end offset"
+        );
+        debug_assert!(
+            self.covered <= self.assigned,
+            "a checkpoint covers an operation that was never made"
+        );
         debug_assert!(
             self.segments
                 .back()

@@ -115,7 +115,9 @@ impl Assembly {
         let term = |head: &Head| head.vote.leader_id.term;
         let present = self.0.as_ref().map(|(present, _)| term(present));
         if present > Some(term(head)) {
-            return Err(RpcError::OutOfPlace("a newer leader is sending a different snapshot"));
+            return Err(RpcError::OutOfPlace(
+                "a newer leader is sending a different snapshot",
+            ));
         }
         if *offset == 0 {
             self.0 = Some((head.clone(), Vec::new()));

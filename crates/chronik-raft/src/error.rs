@@ -113,7 +113,9 @@ pub enum ReadBarrierError {
 impl fmt::Display for ReadBarrierError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotLeader => "not the quorum leader, or a majority did not confirm its leadership",
+            Self::NotLeader => {
+                "not the quorum leader, or a majority did not confirm its leadership"
+            }
             Self::Stopped => "the node is shutting down",
         })
     }

@@ -185,7 +185,11 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<AppendResponse, Deco
         1 => AppendEntriesResponse::PartialSuccess(wire::read_optional_log_id(&mut r)?),
         2 => AppendEntriesResponse::Conflict,
         3 => AppendEntriesResponse::HigherVote(wire::read_vote(&mut r)?),
-        _ => return Err(DecodeError::Invalid { what: "Raft response" }),
+        _ => {
+            return Err(DecodeError::Invalid {
+                what: "Raft response",
+            });
+        }
     };
     r.end()?;
     Ok(response)
@@ -280,7 +284,11 @@ pub(crate) fn decode_transfer_response(
             expected: wire::read_optional_log_id(&mut r)?,
             actual: wire::read_optional_log_id(&mut r)?,
         }),
-        _ => return Err(DecodeError::Invalid { what: "Raft response" }),
+        _ => {
+            return Err(DecodeError::Invalid {
+                what: "Raft response",
+            });
+        }
     };
     r.end()?;
     Ok(response)

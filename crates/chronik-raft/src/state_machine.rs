@@ -61,8 +61,9 @@ impl StateMachine {
     }
 
     fn take_over(&mut self, meta: &SnapshotMeta, bytes: &SnapshotBytes) -> io::Result<()> {
-        let image = MetadataImage::decode(bytes)
-            .map_err(|error| io::Error::other(format!("cannot decode a metadata snapshot: {error}")))?;
+        let image = MetadataImage::decode(bytes).map_err(|error| {
+            io::Error::other(format!("cannot decode a metadata snapshot: {error}"))
+        })?;
         let image = Arc::new(image);
         let delta = MetadataDelta::between(&self.image, &image);
         self.image = image;

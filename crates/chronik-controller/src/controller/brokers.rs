@@ -295,9 +295,7 @@ pub(super) fn remove(
     if voters.contains(&node) {
         return Err(ApiError::new(
             ErrorCode::InvalidRequest,
-            format!(
-                "Broker {node} is a voter of the metadata quorum and cannot be unregistered."
-            ),
+            format!("Broker {node} is a voter of the metadata quorum and cannot be unregistered."),
         ));
     }
     let loss = |_: &TopicImage, _, state: &PartitionRegistration| {

@@ -128,7 +128,9 @@ pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> 
     // What leaders and the controller rest on finds room whatever else is set.
     let count = configs.keys().filter(|name| *name != MIN_ISR).count();
     if is_long || count > CONFIGS_MAX || bytes > CONFIGS_BYTES_MAX {
-        return Err(too_much("The resource has too many configurations, or they are too long."));
+        return Err(too_much(
+            "The resource has too many configurations, or they are too long.",
+        ));
     }
     Ok(())
 }

@@ -78,7 +78,7 @@ fn create_one(
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
-                "Cannot add partitions to the internal topic {}: its coordinators locate their records by its {present} partition(s).",
+                "The internal topic {} must keep its {present} partition(s): with more, its coordinators could not find their records.",
                 topic.name
             ),
         ));

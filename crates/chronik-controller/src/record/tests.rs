@@ -210,8 +210,8 @@ fn unknown_kinds_and_newer_versions_are_refused_by_name() {
             .to_string()
     };
     expect_test::expect![[r#"
-        metadata record kind 99 is not known to this version of Chronik
-        TopicDeleted has version 5, and this version of Chronik reads up to 0"#]]
+        metadata record type 99 is unknown to this version of Chronik
+        TopicDeleted has version 5, but this version of Chronik supports only up to 0"#]]
     .assert_eq(&[read(&[99, 0]), read(&[7, 5])].join("\n"));
 }
 

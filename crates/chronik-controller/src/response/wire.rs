@@ -216,9 +216,8 @@ impl ApiError {
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            code: ErrorCode::from_code(r.i16()?).ok_or(DecodeError::Invalid {
-                what: "error code",
-            })?,
+            code: ErrorCode::from_code(r.i16()?)
+                .ok_or(DecodeError::Invalid { what: "error code" })?,
             message: r.option(Reader::str)?,
         })
     }

@@ -8,11 +8,24 @@ impl Group {
     pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
         let id = &self.id;
         let joining = self.members.values().filter(|m| m.join.is_some()).count();
-        assert_eq!(joining, self.joining, "{id}: the count of joining members is wrong");
+        assert_eq!(
+            joining, self.joining,
+            "{id}: the count of joining members is wrong"
+        );
         for (name, member) in &self.members {
-            assert_eq!(*name, member.id, "{id}: a member is stored under a different id");
-            assert_eq!(member.charged, member.weight(), "{id}: {name} is charged the wrong number of bytes");
-            assert!(!self.pending.contains_key(name), "{id}: {name} is both a member and pending");
+            assert_eq!(
+                *name, member.id,
+                "{id}: a member is stored under a different id"
+            );
+            assert_eq!(
+                member.charged,
+                member.weight(),
+                "{id}: {name} is charged the wrong number of bytes"
+            );
+            assert!(
+                !self.pending.contains_key(name),
+                "{id}: {name} is both a member and pending"
+            );
             if let Some(instance) = &member.instance {
                 assert_eq!(self.statics.get(instance), Some(name), "{id}: {instance}");
             }
@@ -29,7 +42,10 @@ impl Group {
             let of =
                 |m: &crate::member::Member| m.protocols.iter().filter(|p| p.name == *name).count();
             let counted: usize = self.members.values().map(of).sum();
-            assert_eq!(counted, *count, "{id}: the count of members that support {name} is wrong");
+            assert_eq!(
+                counted, *count,
+                "{id}: the count of members that support {name} is wrong"
+            );
         }
         let leads = self.leader.as_ref().map(|l| self.members.contains_key(l));
         assert!(leads.unwrap_or(true), "{id}: the leader is not a member");
@@ -40,27 +56,33 @@ impl Group {
 
     fn check_state(&self) {
         let id = &self.id;
-        assert!(self.generation >= 0 || self.stored, "{id}: the generation is negative");
+        assert!(
+            self.generation >= 0 || self.stored,
+            "{id}: the generation is negative"
+        );
         let prepares = self.state == GroupState::PreparingRebalance;
         assert_eq!(
             prepares,
             self.join_phase.is_some(),
             "{id}: the join phase does not match the state"
         );
-        assert!(prepares || self.joining == 0, "{id}: a JoinGroup is pending outside PreparingRebalance");
+        assert!(
+            prepares || self.joining == 0,
+            "{id}: a JoinGroup is pending outside PreparingRebalance"
+        );
         let completes = self.state == GroupState::CompletingRebalance;
         let syncing = self.members.values().any(|m| m.sync.is_some());
-        assert!(completes || !syncing, "{id}: a SyncGroup is pending outside CompletingRebalance");
+        assert!(
+            completes || !syncing,
+            "{id}: a SyncGroup is pending outside CompletingRebalance"
+        );
         match self.state {
             GroupState::Empty => {
                 assert!(
                     self.expiry_at.is_some(),
                     "{id}: an empty group has no expiry check"
                 );
-                assert!(
-                    self.members.is_empty(),
-                    "{id}: an empty group has members"
-                );
+                assert!(self.members.is_empty(), "{id}: an empty group has members");
                 assert!(
                     self.leader.is_none() && self.protocol.is_none(),
                     "{id}: an empty group has a leader or a protocol"

@@ -80,7 +80,11 @@ impl Group {
             if let Some(id) = &join.member
                 && self.drop_member(sh, id).is_some()
             {
-                self.event(sh, now, format!("member {id} removed: the group has reached group.max.size"));
+                self.event(
+                    sh,
+                    now,
+                    format!("member {id} removed: the group has reached group.max.size"),
+                );
                 self.maybe_complete_join(sh, now);
             }
             return full;

@@ -109,7 +109,13 @@ impl Group {
             }
             Some(_) => {
                 self.drop_pending(sh, id);
-                self.event(sh, now, format!("pending member {id} removed: it did not join with its assigned id in time"));
+                self.event(
+                    sh,
+                    now,
+                    format!(
+                        "pending member {id} removed: it did not join with its assigned id in time"
+                    ),
+                );
                 self.maybe_complete_join(sh, now);
             }
         }

@@ -52,8 +52,8 @@ fn a_dynamic_member_is_given_an_id_and_joins_with_it_after_the_initial_delay() {
         bench.transcript(),
         format!(
             "0: member {id} (client c at /127.0.0.1) joined\n\
-             0: rebalance begins: a new member: {id}; client reason: not provided\n\
-             1: generation of 1 members\n"
+             0: rebalance started: new member {id}; client reason: not provided\n\
+             1: new generation with 1 members\n"
         )
     );
 }

@@ -170,7 +170,11 @@ fn who_does_not_sync_within_the_rebalance_timeout_is_out() {
     assert_eq!(told, ErrorCode::RebalanceInProgress);
     let told = bench.heartbeat(&follower, 1);
     assert_eq!(told, ErrorCode::UnknownMemberId);
-    assert!(bench.transcript().contains("did not sync in time"));
+    assert!(
+        bench
+            .transcript()
+            .contains("did not send SyncGroup in time")
+    );
 }
 
 #[test]

@@ -129,7 +129,9 @@ impl PartitionLog {
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(read),
             Err(Missed::Failed(error)) => Err(error),
-            Err(Missed::NotResident) => unreachable!("a read that may wait never misses the page cache"),
+            Err(Missed::NotResident) => {
+                unreachable!("a read that may wait never misses the page cache")
+            }
         }
     }
 

@@ -70,7 +70,9 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operation(number) => write!(f, "operation {number} is missing from the journal"),
-            Self::Unproven => f.write_str("a corrupt range of the journal may have held its records"),
+            Self::Unproven => {
+                f.write_str("a corrupt range of the journal may have held its records")
+            }
             Self::ShortFile {
                 file,
                 bytes,

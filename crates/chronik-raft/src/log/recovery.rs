@@ -143,11 +143,15 @@ fn read_segment(
     };
     match read_file_header(bytes) {
         FileHeader::Segment { sequence: found } if found == sequence => {}
-        FileHeader::Segment { .. } => return Err(damaged(0, "its header has the wrong segment number")),
+        FileHeader::Segment { .. } => {
+            return Err(damaged(0, "its header has the wrong segment number"));
+        }
         FileHeader::Newer { version } => {
             return Err(damaged(
                 0,
-                &format!("its format version {version} is newer than this version of Chronik supports"),
+                &format!(
+                    "its format version {version} is newer than this version of Chronik supports"
+                ),
             ));
         }
         FileHeader::Torn if last && !holds_later_batch(bytes, expected.map_or(0, |n| n + 1)) => {
@@ -174,10 +178,7 @@ fn read_segment(
         return Err(damaged(at, "unreadable batch before valid batches"));
     }
     if !last && rest.iter().any(|byte| *byte != 0) {
-        return Err(damaged(
-            at,
-            "unreadable batch before later segments",
-        ));
+        return Err(damaged(at, "unreadable batch before later segments"));
     }
     if last && items.is_empty() {
         return Ok(None);

@@ -197,7 +197,7 @@ async fn a_log_that_has_forgotten_its_vote_is_refused_with_what_to_do() {
     let options = RaftOptions::new(world, dir(), Member::from(1), Arc::new(NoTransport));
     let error = RaftNode::start(options).await.expect_err("refused");
     assert!(matches!(error, RaftStartError::Damaged { .. }), "{error}");
-    let what_to_do = "Move the data directory aside and start again";
+    let what_to_do = "Move the data directory aside and restart";
     assert!(error.to_string().contains(what_to_do), "{error}");
 }
 
@@ -244,9 +244,12 @@ async fn a_node_whose_log_lacks_what_it_had_ends_and_says_what_to_do() {
     assert!(told(last + 1).await.is_err(), "it answers nothing more");
     let (code, reason) = said.lock().unwrap().pop().expect("it ends");
     assert_eq!(code, ExitCode::DataDirectory);
-    let ends = format!("ends at entry {last} and has had entry {}", last + 1);
+    let ends = format!(
+        "ends at entry {last}, but this node had acknowledged entry {}",
+        last + 1
+    );
     assert!(reason.contains(&ends), "{reason}");
-    assert!(reason.contains("Move the data directory aside and start again"));
+    assert!(reason.contains("Move the data directory aside and restart"));
 }
 
 /// Hands messages from node to node, unless they are to be lost.

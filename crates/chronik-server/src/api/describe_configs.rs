@@ -81,7 +81,9 @@ struct Answers<'a> {
 impl Answers<'_> {
     fn answer(&mut self, asked: &DescribeConfigsResource) -> Found {
         if self.size_limit.is_used_up() {
-            return Err(invalid("Too many configurations for one response; describe fewer resources per request."));
+            return Err(invalid(
+                "Too many configurations for one response; describe fewer resources per request.",
+            ));
         }
         let own = self.entries.broker.config.node_id;
         let resource = described(asked.resource_type, &asked.resource_name, own)?;

@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(code, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
             body,
-            "recovering logs, 4096 bytes of the journal read, 2 of 7 logs done\n"
+            "recovering logs, 4096 journal bytes read, 2 of 7 logs recovered\n"
         );
     }
 }

@@ -34,8 +34,12 @@ impl fmt::Display for ControllerError {
             } => {
                 write!(f, "node {leader} is the controller")
             }
-            Self::NotController { leader: None } => f.write_str("this node is not the controller and knows of none"),
-            Self::TooLarge => f.write_str("the request produces more metadata records than fit in one log entry; split it"),
+            Self::NotController { leader: None } => {
+                f.write_str("this node is not the controller and knows of none")
+            }
+            Self::TooLarge => f.write_str(
+                "the request produces more metadata records than fit in one log entry; split it",
+            ),
             Self::Stopping => f.write_str("the node is shutting down"),
         }
     }

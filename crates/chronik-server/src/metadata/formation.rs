@@ -277,7 +277,9 @@ impl Formation {
                     list(&nodes)
                 )
             }
-            Waiting::ForFirst(node) => format!("the voters are reachable; waiting for node {node} to form the cluster"),
+            Waiting::ForFirst(node) => {
+                format!("the voters are reachable; waiting for node {node} to form the cluster")
+            }
             Waiting::ForLog => "waiting for the metadata log from the other nodes".to_owned(),
             Waiting::Refused(why) | Waiting::Duplicate(why) => why,
         }

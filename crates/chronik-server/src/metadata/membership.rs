@@ -124,7 +124,9 @@ pub(crate) async fn answer_join(
         if is_member && !join.broker_epoch.is_some_and(is_over) {
             peers.note_address(join.member, join.address);
         }
-        return Err("the metadata quorum has no leader: it needs a majority of the voters".to_owned());
+        return Err(
+            "the metadata quorum has no leader: it needs a majority of the voters".to_owned(),
+        );
     };
     if leadership.is_local {
         if join.broker_epoch.is_some_and(is_over) {
@@ -149,7 +151,8 @@ pub(crate) async fn answer_join(
     let address = peers
         .address(leader.node_id)
         .or_else(|| known.map(|member| member.address.0));
-    let address = address.ok_or_else(|| "the address of the quorum leader is unknown".to_owned())?;
+    let address =
+        address.ok_or_else(|| "the address of the quorum leader is unknown".to_owned())?;
     let body = Join {
         is_forwarded: true,
         ..join
@@ -385,7 +388,11 @@ mod tests {
             image
         };
         let why = is_taken(&image(false), &member(3, 33)).unwrap();
-        let both = format!("directory {}, and this is {}", directory(3), directory(33));
+        let both = format!(
+            "directory {}, but this process has directory {}",
+            directory(3),
+            directory(33)
+        );
         assert!(why.contains(&both), "{why}");
         assert_eq!(is_taken(&image(false), &member(3, 3)), None);
         assert_eq!(is_taken(&image(false), &member(4, 4)), None);

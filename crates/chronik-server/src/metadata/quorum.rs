@@ -102,7 +102,11 @@ impl fmt::Display for ImageAge {
         match self.contact_ago {
             // A lone node hears only itself.
             Some(Duration::ZERO) => Ok(()),
-            Some(ago) => write!(f, ", last contact with the controller {} ms ago", ago.as_millis()),
+            Some(ago) => write!(
+                f,
+                ", last contact with the controller {} ms ago",
+                ago.as_millis()
+            ),
             None => f.write_str(", no contact with the controller yet"),
         }
     }
@@ -373,7 +377,8 @@ mod tests {
         );
         age.high_watermark = 11;
         age.contact_ago = Some(Duration::from_millis(1500));
-        let text = "metadata index 7, 3 behind, its leader heard 1500 ms ago";
+        let text =
+            "metadata index 7, 3 entries behind, last contact with the controller 1500 ms ago";
         assert_eq!(age.to_string(), text);
         let metrics = scraped(|scrape| age.add_metrics(scrape));
         assert!(metrics.contains("\nchronik_metadata_behind 3\n"));
@@ -383,7 +388,7 @@ mod tests {
             high_watermark: 0,
             contact_ago: None,
         };
-        let text = "metadata index none, its leader not heard yet";
+        let text = "metadata index none, no contact with the controller yet";
         assert_eq!(unborn.to_string(), text);
         assert!(!scraped(|scrape| unborn.add_metrics(scrape)).contains("contact"));
     }

@@ -71,7 +71,7 @@ impl fmt::Display for ReadEnd {
             ),
             Self::Stalled => write!(
                 f,
-                "timed out: no more bytes of the request arrived for {} s",
+                "no more bytes of the request arrived for {} s",
                 PROGRESS_TIMEOUT.as_secs()
             ),
         }

@@ -95,7 +95,10 @@ impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
-            Self::Malformed(error) => write!(f, "malformed handshake, the peer is not a Chronik node: {error}"),
+            Self::Malformed(error) => write!(
+                f,
+                "malformed handshake, the peer is not a Chronik node: {error}"
+            ),
             Self::NotProven => f.write_str("authentication failed: the cluster secrets differ"),
             Self::Refused(why) => f.write_str(why),
             Self::TimedOut => f.write_str("the handshake timed out"),
@@ -327,7 +330,10 @@ mod tests {
         let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, Some(9)));
         for secrets in [("s", "t"), ("", "t"), ("s", "")] {
             let (called, answered) = meet((one, secrets.0), (two, secrets.1), 2).await;
-            assert_eq!(called.unwrap_err(), "the cluster's secret is another one");
+            assert_eq!(
+                called.unwrap_err(),
+                "authentication failed: the cluster secrets differ"
+            );
             assert!(answered.is_err());
         }
     }
@@ -337,8 +343,12 @@ mod tests {
         let two = identity(2, 2, Some(9));
         for (caller, to, why) in [
             (identity(1, 1, Some(9)), 3, "this is node 2, not node 3"),
-            (identity(2, 5, Some(9)), 2, "two nodes claim to be node 2"),
-            (identity(1, 1, Some(8)), 2, "node 2 is in another cluster"),
+            (identity(2, 5, Some(9)), 2, "duplicate node.id 2"),
+            (
+                identity(1, 1, Some(8)),
+                2,
+                "cluster id mismatch between node 2 and node 1",
+            ),
         ] {
             let (called, answered) = meet((caller, "s"), (two, "s"), to).await;
             assert!(called.unwrap_err().contains(why), "{why}");

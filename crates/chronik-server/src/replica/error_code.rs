@@ -283,24 +283,24 @@ mod tests {
             FENCED_LEADER_EPOCH 
             UNKNOWN_LEADER_EPOCH 
             KAFKA_STORAGE_ERROR 
-            NOT_ENOUGH_REPLICAS 1 replicas are in sync, min.insync.replicas is 2
-            KAFKA_STORAGE_ERROR the node is ending because its disk failed
-            NOT_LEADER_OR_FOLLOWER the log is being truncated, deleted or switched
+            NOT_ENOUGH_REPLICAS the ISR has 1 replica(s), but min.insync.replicas is 2
+            KAFKA_STORAGE_ERROR the node is exiting because its disk failed
+            NOT_LEADER_OR_FOLLOWER the log is being truncated or deleted, or its durability is changing
             NOT_LEADER_OR_FOLLOWER the log is closed
             RECORD_LIST_TOO_LARGE a batch of 9 bytes exceeds segment.bytes, which is 8
             INVALID_RECORD a produce request must have exactly one record batch per partition
-            CORRUPT_MESSAGE batch has the crc 00000001, its bytes 00000002
-            INVALID_RECORD batch has the old magic 1
+            CORRUPT_MESSAGE batch is corrupt: stored CRC 00000001, computed CRC 00000002
+            INVALID_RECORD batch has the unsupported old magic 1
             MESSAGE_TOO_LARGE a batch of 2 bytes exceeds max.message.bytes, which is 1
-            INVALID_RECORD the base offset of a produced batch is 0, not 9
+            INVALID_RECORD the base offset of a produced batch must be 0, not 9
             UNSUPPORTED_COMPRESSION_TYPE zstd needs Produce version 7 or newer
             INVALID_RECORD clients are not allowed to write control batches
             TRANSACTIONAL_ID_AUTHORIZATION_FAILED transactions are not supported yet
             RECORD_LIST_TOO_LARGE a batch of 2 bytes exceeds segment.bytes, which is 1
             INVALID_RECORD One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=3, message='no key')]
             INVALID_TIMESTAMP One or more records have been rejected due to invalid timestamp
-            KAFKA_STORAGE_ERROR the disk is full up to its reserve
-            REQUEST_TIMED_OUT the request's other batches took all that may be opened for one request
+            KAFKA_STORAGE_ERROR disk full: free space is below the reserve
+            REQUEST_TIMED_OUT the other batches of this request used up its decompression limit
         "#]]
         .assert_eq(&table);
     }

@@ -344,7 +344,7 @@ mod tests {
         before.release();
         let why = open(2).await.unwrap_err().to_string();
         let told = format!(
-            "{} belongs to node 1, and this is node 2; pass --node-id 1 or another --data-dir",
+            "{} belongs to node 1, but this is node 2; pass --node-id 1 or another --data-dir",
             dir.path().display()
         );
         assert_eq!(why, told);

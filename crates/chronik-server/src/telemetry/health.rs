@@ -32,9 +32,7 @@ impl fmt::Display for Stage {
             Self::Recovering => "recovering logs",
             Self::Joining => "waiting for a leader of the metadata quorum",
             Self::Registering => "registering with the controller",
-            Self::CatchingUp => {
-                "catching up with the cluster metadata"
-            }
+            Self::CatchingUp => "catching up with the cluster metadata",
             Self::Ready => "ready",
             Self::Stopping => "stopping",
         })

@@ -18,9 +18,9 @@ use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
 /// What a node says that is not to be started from its disk again.
-const REFUSAL: &str = "Move the data directory aside and start again";
+const REFUSAL: &str = "Move the data directory aside and restart";
 /// What a node says that cannot belong to a cluster without a majority.
-const NO_MAJORITY: &str = "a majority of the voters is needed";
+const NO_MAJORITY: &str = "needs a majority of the voters";
 /// Journal files, and frames in them, begin and lie like this (`docs/format.md`).
 const FRAME_ALIGN: usize = 4096;
 const FILE_MAGIC: &[u8] = b"CHRJ";

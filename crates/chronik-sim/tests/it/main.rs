@@ -130,27 +130,24 @@ fn says(kind: &str, all: &[&str]) {
 fn nodes_say_what_is_wrong_with_a_disk_or_an_id_and_what_to_do() {
     says(
         "double",
-        &["if that is another process, one of the two needs another node.id"],
+        &["if both are running, give one a different node.id"],
     );
-    says("majority", &["a majority of the voters is needed"]);
-    says("copy", &["Move the data directory aside and start again"]);
-    says(
-        "metadata",
-        &["Move the data directory aside and start again"],
-    );
+    says("majority", &["needs a majority of the voters"]);
+    says("copy", &["Move the data directory aside and restart"]);
+    says("metadata", &["Move the data directory aside and restart"]);
     says(
         "hole",
-        &["a damaged log is deleted and copied anew from its leader"],
+        &["deleting a corrupt log to replicate it again from the leader"],
     );
 }
 
 #[test]
 fn strangers_and_clients_that_claim_to_be_brokers_are_refused() {
     let refusals = [
-        "no node of Chronik",
-        "the cluster's secret is another one",
+        "not a Chronik node",
+        "the cluster secrets differ",
         "refuses a client as replica",
-        "is not served",
+        "is not supported",
     ];
     says("stranger", &refusals);
 }

@@ -521,7 +521,7 @@ fn a_removed_broker_is_no_voter_and_finds_what_only_it_had_when_it_returns() {
     check(
         &out,
         expect![[r#"
-        INVALID_REQUEST: Broker 1 votes on the cluster's metadata log and cannot be removed while it does.
+        INVALID_REQUEST: Broker 1 is a voter of the metadata quorum and cannot be unregistered.
         removed
         BROKER_ID_NOT_REGISTERED: Broker ID 1 is not currently registered
         0: leader 2 isr [2] elr [] of [1,2] epochs 1/1

@@ -287,8 +287,8 @@ fn unknown_requests_and_newer_versions_are_refused_by_name() {
             .to_string()
     };
     expect_test::expect![[r#"
-        controller request kind 99 is not known to this version of Chronik
-        CreateTopics has version 5, and this version of Chronik reads up to 0"#]]
+        controller request type 99 is unknown to this version of Chronik
+        CreateTopics has version 5, but this version of Chronik supports only up to 0"#]]
     .assert_eq(&[read(&[99, 0]), read(&[5, 5])].join("\n"));
 }
 

@@ -174,8 +174,8 @@ fn unknown_answers_newer_versions_and_unknown_errors_are_refused() {
         read(&[4, 0, 0, 0x27, 0x0f, 0]),
     ];
     expect_test::expect![[r#"
-        controller response kind 99 is not known to this version of Chronik
-        CreateTopics has version 5, and this version of Chronik reads up to 0
-        an error code is not valid"#]]
+        controller response type 99 is unknown to this version of Chronik
+        CreateTopics has version 5, but this version of Chronik supports only up to 0
+        invalid error code"#]]
     .assert_eq(&errors.join("\n"));
 }

@@ -48,7 +48,10 @@ impl Rewrite {
                 Verdict::Drop => {}
             }
             if self.cleaned.size + out.len() as u64 > LOG_BYTES_MAX {
-                return Err(source.corrupt(met.position, "the compacted segment would exceed the maximum segment size"));
+                return Err(source.corrupt(
+                    met.position,
+                    "the compacted segment would exceed the maximum segment size",
+                ));
             }
         }
         let written = out.len() as u64;

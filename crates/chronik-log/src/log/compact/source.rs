@@ -162,7 +162,10 @@ impl Walk {
                     return Err(source.corrupt(position, "batch checksum mismatch"));
                 }
                 if header.base_offset < self.end.max(source.base) {
-                    let reason = format!("offset {} is out of order: expected at least {}", header.base_offset, self.end);
+                    let reason = format!(
+                        "offset {} is out of order: expected at least {}",
+                        header.base_offset, self.end
+                    );
                     return Err(source.corrupt(position, reason));
                 }
                 self.end = header.next_offset();

@@ -160,7 +160,7 @@ async fn a_directory_of_another_cluster_is_not_taken_in_and_says_what_to_do() {
         panic!("it belongs to another cluster");
     };
     let told = format!(
-        "this directory belongs to cluster {}, chosen by {}: start that node too, or begin with an empty directory",
+        "this data directory belongs to cluster {}, proposed by {}; start that node too, or start with an empty data directory",
         cluster(8),
         member(1)
     );
@@ -227,8 +227,8 @@ fn an_absent_voter_stands_among_the_first_without_a_directory() {
 #[tokio::test]
 async fn a_majority_that_may_begin_says_that_it_does_and_when() {
     for (with_majority, told) in [
-        (true, "and begin without them after 3 s"),
-        (false, "--form-with-majority on the others"),
+        (true, "and form the cluster without them after 3 s"),
+        (false, "start the others with --form-with-majority"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let two = formation(dir.path(), with_majority).await;

@@ -177,9 +177,8 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
     let mut r = Reader::new(bytes);
     let mut parts = r.list(|r| {
         let (index, number) = (r.u32()?, r.u32()?);
-        let error = ErrorCode::from_code(r.i16()?).ok_or(DecodeError::Invalid {
-            what: "error code",
-        })?;
+        let error =
+            ErrorCode::from_code(r.i16()?).ok_or(DecodeError::Invalid { what: "error code" })?;
         let diverging = r.option(|r| {
             Ok(Diverging {
                 epoch: LeaderEpoch::new(r.i32()?),

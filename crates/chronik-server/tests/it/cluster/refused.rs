@@ -19,7 +19,7 @@ fn differ(other: i32, theirs: &[Voter], ours: &[Voter]) -> String {
         let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
         voters.join(",")
     });
-    format!("node {other} lists the voters {theirs}, and this node {ours}")
+    format!("the voter lists differ: node {other} has {theirs}, this node has {ours}")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

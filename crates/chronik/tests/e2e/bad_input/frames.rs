@@ -78,32 +78,32 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
         let answer = send(&node.kafka, &bytes);
         assert!(answer.is_empty(), "{what} was answered: {answer:?}");
         let line = node.wait_for_line("event=\"connection_refused\"");
-        let reason = line.split_once("closing: ").unwrap().1;
+        let reason = line.split_once("closing a client connection: ").unwrap().1;
         let reason = reason.split(" event=").next().unwrap();
         writeln!(table, "{what}: {reason}").unwrap();
     }
     expect![[r#"
-        negative size: a frame claims -1 bytes
-        size 0: a frame claims 0 bytes
-        size of 2 GiB: a frame of 2147483647 bytes for api key 0 exceeds the limit of 104857600
-        size below a header: a frame claims 2 bytes
-        unknown api: unknown api key 999
-        an api for brokers only: AlterPartition version 2 is not served
-        an api of old brokers: unknown api key 4
-        unknown version: Metadata version 99 is not served
-        negative version: Metadata version -1 is not served
-        produce v0: Produce version 0 is not served
-        produce v1: Produce version 1 is not served
-        produce v2: Produce version 2 is not served
-        an array of 2^31 elements: malformed Metadata request: array at byte 4 needs 4294967294 bytes, 64 are left
-        an array of a negative count: malformed Metadata request: array at byte 0 has the length -5
-        a string beyond its frame: malformed Metadata request: string at byte 6 needs 50 bytes, 1 are left
-        a string of a negative length: malformed Metadata request: string at byte 4 has the length -2
-        a body that is not there: malformed Metadata request: array at byte 0 needs 4 bytes, 0 are left
-        26 million tags: malformed ApiVersions request: tagged fields at byte 2 make 26000000, the limit is 10000
-        26 million tags in the header: malformed request header: tagged fields at byte 10 make 26000000, the limit is 10000
-        2^31 topics to delete: malformed DeleteTopics request: array at byte 5 needs 2147483646 bytes, 0 are left
-        a metadata request of 100 MiB: a frame of 104857600 bytes for api key 3 exceeds the limit of 8388608
+        negative size: invalid request size of -1 bytes
+        size 0: invalid request size of 0 bytes
+        size of 2 GiB: a request of 2147483647 bytes for API key 0 exceeds the limit of 104857600
+        size below a header: invalid request size of 2 bytes
+        unknown api: unknown API key 999
+        an api for brokers only: AlterPartition version 2 is not supported
+        an api of old brokers: unknown API key 4
+        unknown version: Metadata version 99 is not supported
+        negative version: Metadata version -1 is not supported
+        produce v0: Produce version 0 is not supported
+        produce v1: Produce version 1 is not supported
+        produce v2: Produce version 2 is not supported
+        an array of 2^31 elements: malformed Metadata request: array at byte 4 is truncated: 4294967294 bytes expected, 64 left
+        an array of a negative count: malformed Metadata request: array at byte 0 has the invalid length -5
+        a string beyond its frame: malformed Metadata request: string at byte 6 is truncated: 50 bytes expected, 1 left
+        a string of a negative length: malformed Metadata request: string at byte 4 has the invalid length -2
+        a body that is not there: malformed Metadata request: array at byte 0 is truncated: 4 bytes expected, 0 left
+        26 million tags: malformed ApiVersions request: tagged fields at byte 2 bring the tag count to 26000000, above the limit of 10000
+        26 million tags in the header: malformed request header: tagged fields at byte 10 bring the tag count to 26000000, above the limit of 10000
+        2^31 topics to delete: malformed DeleteTopics request: array at byte 5 is truncated: 2147483646 bytes expected, 0 left
+        a metadata request of 100 MiB: a request of 104857600 bytes for API key 3 exceeds the limit of 8388608
     "#]].assert_eq(&table);
     assert!(node.is_alive());
     assert_serves(&node.kafka).await;

@@ -48,7 +48,7 @@ async fn five_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_
     assert!(each < 10.0, "{each:.2} KiB a connection");
     for _ in &half_open {
         let line = node.wait_for_line("event=\"connection_refused\"");
-        let reason = "closing: a frame made no progress for 30 s";
+        let reason = "closing a client connection: no more bytes of the request arrived for 30 s";
         assert!(line.contains(reason), "{line}");
     }
 }

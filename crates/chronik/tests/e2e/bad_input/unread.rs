@@ -14,7 +14,7 @@ use crate::wire::{assert_serves, batch, create_topic, fetch_request, produce, re
 /// The pool of replies is five sixteenths of it, and one fetch takes a quarter of that at most.
 const BUDGET: usize = 16 << 20;
 
-const TOO_SLOW: &str = "of its reply in 1 s, while others wait for memory";
+const TOO_SLOW: &str = "of its response in 1 s while other requests wait for memory";
 
 /// A client with little room in its kernel that writes requests for as long as it can, and reads
 /// nothing; it ends when it is cut off, or with its test.
@@ -73,7 +73,7 @@ async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
     for _ in 0..20 {
         tokio::spawn(never_reading(node.kafka.clone(), request.clone()));
     }
-    node.wait_for_line("bytes of its reply, and there is no room to keep them");
+    node.wait_for_line("bytes of its response, and the memory budget cannot hold them");
     assert_serves(&node.kafka).await;
     assert_bounded(&node, BUDGET);
 }

@@ -99,7 +99,7 @@ async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
     until_registered(&cluster, &[1, 2, 3]).await;
 
     let (is_done, text) = kafka_cluster(&libs, &command.replace("--id 4", "--id 2"));
-    let why = "Broker 2 votes on the cluster's metadata log";
+    let why = "Broker 2 is a voter of the metadata quorum";
     assert!(!is_done && text.contains(why), "{text}");
 }
 

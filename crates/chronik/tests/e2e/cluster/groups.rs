@@ -122,7 +122,10 @@ async fn the_topic_of_groups_gets_no_more_partitions() {
     client.group_offsets("any").await.unwrap();
     let grown = client.create_partitions("__consumer_offsets", 51).await;
     let refused = grown.unwrap_err().to_string();
-    assert!(refused.contains("keeps its 50 partition(s)"), "{refused}");
+    assert!(
+        refused.contains("must keep its 50 partition(s)"),
+        "{refused}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

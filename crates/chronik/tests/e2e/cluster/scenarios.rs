@@ -74,7 +74,9 @@ async fn s01_clients_write_soon_after_the_last_node_and_later_after_the_second()
     let mut cluster = Cluster::new();
     for id in [3, 1] {
         cluster.launch(id);
-        cluster.node(id).wait_for_line("no cluster yet");
+        cluster
+            .node(id)
+            .wait_for_line("waiting to form or join a cluster");
     }
     let begun = Instant::now();
     cluster.launch(2);

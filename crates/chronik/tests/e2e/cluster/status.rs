@@ -188,7 +188,10 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         let directories: BTreeSet<_> = voters.map(|voter| voter.directory.unwrap()).collect();
         assert_eq!(directories.len(), 3, "{told:?}");
         let page = cluster.node(id).get("/readyz");
-        assert!(page.contains(", its leader heard "), "{page}");
+        assert!(
+            page.contains(", last contact with the controller "),
+            "{page}"
+        );
     }
 
     // One is gone, and not the one that would tell.

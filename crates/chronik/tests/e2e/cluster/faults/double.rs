@@ -28,7 +28,7 @@ async fn a_second_process_claims_to_be_a_node_that_runs() {
     for id in [controller, cluster.others(controller)[0]] {
         let dir = data_dir();
         let (second, _elsewhere) = cluster.double_of(id, dir.path());
-        second.wait_for_line("one of the two needs another node.id");
+        second.wait_for_line("give one a different node.id");
         load.goes_on().await;
     }
     load.finish(&cluster).await;
@@ -44,7 +44,7 @@ async fn a_second_process_that_nobody_stops_ends_and_leaves_the_node_its_place()
     let id = cluster.controller(1).await;
     let dir = data_dir();
     let (second, _elsewhere) = cluster.double_of(id, dir.path());
-    second.wait_for_line("give this one another node.id, or stop the other one");
+    second.wait_for_line("give this node a different node.id, or stop the other process");
     assert_eq!(second.ended(), Some(7));
 
     let node = cluster.take(id);

@@ -14,7 +14,7 @@ use crate::filesystem::run;
 async fn ends_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id: usize) {
     let controller = cluster.controller(cluster.others(id)[0]).await;
     cluster.launch(id);
-    let help = "Move the data directory aside and start again";
+    let help = "Move the data directory aside and restart";
     cluster.until_told(id, help).await;
     let node = cluster.take(id);
     assert_eq!(node.ended(), Some(3));

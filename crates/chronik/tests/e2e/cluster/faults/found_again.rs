@@ -64,7 +64,7 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
 
     let lost = cluster.data_dir(id).with_extension("lost");
     let (second, _elsewhere) = cluster.double_of(id, &lost);
-    let refusal = second.wait_for_line("one of the two needs another node.id");
+    let refusal = second.wait_for_line("give one a different node.id");
     for directory in [&cluster.data_dir(id), &lost] {
         assert!(refusal.contains(&directory_id(directory)), "{refusal}");
     }

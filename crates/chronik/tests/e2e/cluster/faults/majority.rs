@@ -20,9 +20,11 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     for id in [2, 3] {
         cluster.launch(id);
     }
-    cluster.until_told(1, "bring their directories back").await;
+    cluster
+        .until_told(1, "restore their data directories")
+        .await;
     for id in [2, 3] {
-        let why = "a majority of the voters is needed";
+        let why = "needs a majority of the voters";
         cluster.until_told(id, why).await;
     }
 

@@ -45,7 +45,7 @@ async fn strangers_call_at_the_address_for_nodes() {
         &dir.path().join("data"),
         &[&words[..], &more].concat(),
     );
-    other.wait_for_line("the cluster's secret is another one");
+    other.wait_for_line("the cluster secrets differ");
     drop(other);
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[("stranger_refused", &[2])];
