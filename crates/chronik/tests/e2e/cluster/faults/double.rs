@@ -99,7 +99,7 @@ impl Heir {
 async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
     let process = cluster.take(replaced);
     process.signal(Signal::CONT);
-    let why = "another process has registered as this node";
+    let why = "another process has registered with this node.id";
     cluster.until_told(replaced, why).await;
     assert_eq!(process.ended(), Some(7));
     let told: &[(&str, &[usize])] = &[("ending", &[replaced])];
