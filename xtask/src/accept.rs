@@ -121,7 +121,6 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
 }
 
 /// The stage of `verify --full`: a rolling upgrade from the old commit. Each step gets `deadline`.
-#[allow(dead_code)]
 pub(crate) fn run_upgrade(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut upgrade(None, log, deadline)?, log, deadline)
 }

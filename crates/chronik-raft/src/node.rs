@@ -490,8 +490,7 @@ impl RaftNode {
     }
 
     fn assembly(&self) -> MutexGuard<'_, Assembly> {
-        let assembly = self.inner.assembly.lock();
-        assembly
+        self.inner.assembly.lock()
     }
 
     /// A log that ends before an entry that it once had may have forgotten a vote as well: it takes
@@ -514,8 +513,7 @@ impl RaftNode {
     }
 
     fn contact(&self) -> MutexGuard<'_, Contact> {
-        let contact = self.inner.contact.lock();
-        contact
+        self.inner.contact.lock()
     }
 
     /// The quorum as this node sees it, for DescribeQuorum and metrics.

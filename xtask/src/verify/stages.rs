@@ -140,6 +140,16 @@ pub(super) const STAGES: &[Stage] = &[
         minutes_max: 15,
         run: |run| accept::run_short(&run.log, run.deadline),
     },
+    Stage {
+        name: "upgrade",
+        about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
+        after: &[
+            "setup", "build", "test", "cluster", "clients", "sim", "clippy", "doc", "accept",
+        ],
+        is_long: true,
+        minutes_max: 30,
+        run: |run| accept::run_upgrade(&run.log, run.deadline),
+    },
 ];
 
 /// What a stage works with.
