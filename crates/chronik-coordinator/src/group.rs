@@ -277,8 +277,14 @@ impl Group {
             }
             self.charge(sh, &record.member_id);
         }
-        self.leader = value.leader.as_ref().map(Str::detached);
+        // An admin client may write to the log, so a record need not be consistent.
+        let leader = value
+            .leader
+            .as_ref()
+            .filter(|id| self.members.contains_key(*id));
+        self.leader = leader.map(Str::detached);
         self.state = if self.members.is_empty() {
+            self.protocol = None;
             GroupState::Empty
         } else {
             GroupState::Stable

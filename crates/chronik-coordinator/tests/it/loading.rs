@@ -38,6 +38,18 @@ fn a_million_offsets_are_loaded() {
     }
 }
 
+#[test]
+fn a_group_record_with_a_leader_and_no_members_loads_as_an_empty_group() {
+    let key = Bytes::from_static(b"\0\x02\0\x01g");
+    // Version 0: protocol type, generation 1, protocol, leader, no members.
+    let value = Bytes::from_static(b"\0\0\0\x08consumer\0\0\0\x01\0\x05range\0\x01m\0\0\0\0");
+    let mut shard = GroupShard::new(Settings::default());
+    assert_eq!(shard.replay(Some(&key), Some(&value)), Ok(()));
+    shard.loaded(Now::default());
+    shard.check_invariants();
+    assert_eq!(shard.facts().empty, 1);
+}
+
 /// The worst order: each record is of another group than the one before.
 fn record(group: usize, topic: usize, partition: usize) -> (Bytes, Bytes) {
     let mut key = BytesMut::new();

@@ -121,7 +121,6 @@ impl<S: ServedShard> ShardTask<S> {
             in_a_row: 0,
         };
         serving.shard.loaded(serving.now());
-        serving.shard.check_invariants();
         loading.send_replace(Some(LoadFacts {
             unreadable: loaded.unreadable,
             damaged: loaded.damaged,
@@ -267,7 +266,7 @@ impl<S: ServedShard> Serving<S> {
             });
         }
         self.answer(now, answers);
-        // It reads every group of the shard, so a release build does it only after loading.
+        // It reads every group of the shard, which is too slow for a release build.
         #[cfg(debug_assertions)]
         self.shard.check_invariants();
     }
