@@ -375,7 +375,9 @@ impl State {
 fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> LogRead {
     let (mut end, mut next_offset) = (0, from);
     for (at, header) in headers(&bytes) {
-        if at + header.size > bytes_max || header.next_offset() > upto {
+        // The CRC does not cover the base offset; a corrupt one must not take the reader back.
+        let goes_back = header.next_offset() <= next_offset;
+        if at + header.size > bytes_max || header.next_offset() > upto || goes_back {
             break;
         }
         end = at + header.size;
