@@ -323,14 +323,17 @@ fn call<H: Handler>(
     Box::pin(async move {
         let responder = Responder {
             node: Arc::clone(&context.node),
-            memory: Arc::clone(&context.memory),
+            _memory: Arc::clone(&context.memory),
             correlation_id: frame.correlation_id,
             version: frame.version,
             started: context.node.env.clock.now(),
         };
         let api_key = frame.api_key;
         let decoded = frame.decode::<H::Request>(limits);
-        let (request, charged) = decoded.map_err(|error| Refused::Body { api_key, error })?;
+        let (request, charged) = decoded.map_err(|error| {
+            responder.count(api_key);
+            Refused::Body { api_key, error }
+        })?;
         drop(frame);
         // A pipelined request keeps its whole reservation: it also covers the pending response.
         if !H::IS_PIPELINED {
@@ -350,16 +353,15 @@ fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
 /// What is kept of a request until its response is complete.
 struct Responder {
     node: Arc<Broker>,
-    memory: Arc<RequestMemory>,
+    _memory: Arc<RequestMemory>,
     correlation_id: i32,
     version: i16,
     started: Instant,
 }
 
 impl Responder {
-    /// Releases the request's memory, records its metrics and encodes the response.
+    /// Encodes the response, records the request's metrics and releases its memory.
     fn respond<R: Response>(self, completed: Completed<R>) -> Result<Answer, Refused> {
-        drop(self.memory);
         let has_error = self.node.metrics.errors(&completed.response);
         let answer = if completed.is_sent {
             encode(self.correlation_id, self.version, completed)
@@ -368,9 +370,13 @@ impl Responder {
         } else {
             Ok(Answer::Nothing)
         };
-        let elapsed = self.node.env.clock.now().since(self.started);
-        self.node.metrics.request(R::KEY.name(), elapsed);
+        self.count(R::KEY);
         answer
+    }
+
+    fn count(&self, api_key: ApiKey) {
+        let elapsed = self.node.env.clock.now().since(self.started);
+        self.node.metrics.request(api_key.name(), elapsed);
     }
 }
 
