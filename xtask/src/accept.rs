@@ -107,7 +107,15 @@ fn librdkafka(name: &str) -> Option<PathBuf> {
     built.ok()
 }
 
-/// The stage of `verify`.
+/// The stage of `verify`: the parts that measure no time, with small counts.
+pub(crate) fn run_untimed(log: &Path, deadline: Duration) -> Result<(), String> {
+    run_logged(&mut build_tested(), log, deadline)?;
+    let mut runs = runs("node", "debug", None, "work-short", None)?;
+    runs.args(["--short", "--only", "kill", "--only", "power"]);
+    run_logged(&mut runs, log, deadline)
+}
+
+/// The stage of `verify --full`: every part, with small counts.
 pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
     let mut results = Vec::new();

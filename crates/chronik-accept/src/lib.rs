@@ -2,7 +2,7 @@
 //!
 //! Each part is a function from a [`Setup`] and a [`Size`] to an [`Outcome`]: rows of what was
 //! measured beside what was wanted. The long form has the full counts and is judged as the page
-//! says; the short form runs the same code in seconds, for `cargo xtask verify`, and fails on a
+//! says; the short form runs the same code in seconds, for `cargo xtask verify --full`, and fails on a
 //! time only beyond [`SLACK`] times its target. What a history must show is never relaxed.
 //!
 //! A part starts its own nodes on directories of its own, speaks to them over sockets and reads

@@ -107,6 +107,14 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| clients(run, false),
     },
     Stage {
+        name: "crash",
+        about: "no acknowledged record is lost by kill -9 or a power cut",
+        after: &["setup", "build", "test", "cluster", "clients"],
+        is_long: false,
+        minutes_max: 10,
+        run: |run| accept::run_untimed(&run.log, run.deadline),
+    },
+    Stage {
         name: "sim",
         about: "simulation tests",
         after: &["build"],
@@ -134,7 +142,7 @@ pub(super) const STAGES: &[Stage] = &[
         name: "accept",
         about: "the acceptance runs with small counts",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "sim", "clippy", "doc",
+            "setup", "build", "test", "cluster", "clients", "crash", "sim", "clippy", "doc",
         ],
         is_long: true,
         minutes_max: 15,
@@ -144,7 +152,8 @@ pub(super) const STAGES: &[Stage] = &[
         name: "upgrade",
         about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "sim", "clippy", "doc", "accept",
+            "setup", "build", "test", "cluster", "clients", "crash", "sim", "clippy", "doc",
+            "accept",
         ],
         is_long: true,
         minutes_max: 30,
