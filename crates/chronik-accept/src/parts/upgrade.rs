@@ -70,7 +70,8 @@ async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let mut topics = Topics::new();
     let rolled = roll(setup, &mut cluster, &clients, &mut topics, &mut outcome).await;
     rolled.map_err(|failure| {
-        let violation = clients.workload.recorder.check().into_iter().next();
+        // The checker cannot judge a history whose sends are still in flight.
+        let violation = clients.workload.recorder.take().1.into_iter().next();
         let violation = violation.map(|first| format!("; first violation: {first}"));
         let hint = cluster.log_hint();
         Failure::new(format!(

@@ -2,6 +2,7 @@
 //! offsets, then commit and heartbeat until the next rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,32 +101,47 @@ impl Session {
             let partitions = self.sync(&coordinator, &joined).await?;
             let generation = joined.generation_id;
             let fetched = self.fetch_offsets(&coordinator, generation, &partitions);
-            let mut positions = fetched.await?;
-            let mut reader = self.open_reader(&positions).await?;
+            let positions = fetched.await?;
+            let reader = self.open_reader(&positions).await?;
+            let positions = watch::Sender::new(positions);
             self.assignment.send_replace(Assignment {
                 generation,
                 partitions,
             });
-            loop {
-                if *self.stop.borrow() {
-                    return self.leave(&coordinator).await;
-                }
-                if reader.is_none() {
-                    positions.values_mut().for_each(|position| *position += 1);
-                }
-                for (partition, position) in &positions {
-                    self.commit(&coordinator, generation, *partition, *position)
-                        .await?;
-                }
-                match self.heartbeat(&coordinator, generation).await {
-                    Err(Interrupt::Code(ErrorCode::RebalanceInProgress)) => break,
-                    other => other?,
-                }
-                let reading = consume(reader.as_mut(), &mut positions);
-                // Reading never ends by itself.
-                let _ = tokio::time::timeout(COMMIT_INTERVAL, reading).await;
+            // Reading runs for the whole generation: a fetcher that is interrupted for each round
+            // of commits may never finish connecting to a new leader.
+            let ended = tokio::select! {
+                biased;
+                ended = self.commit_until_stopped(&coordinator, generation, &positions) => ended,
+                never = consume(reader, &positions) => match never {},
+            };
+            match ended {
+                Ok(()) => return self.leave(&coordinator).await,
+                Err(Interrupt::Code(ErrorCode::RebalanceInProgress)) => {}
+                Err(interrupt) => return Err(interrupt),
             }
         }
+    }
+
+    async fn commit_until_stopped(
+        &self,
+        coordinator: &Connection,
+        generation: i32,
+        positions: &watch::Sender<Positions>,
+    ) -> Result<(), Interrupt> {
+        while !*self.stop.borrow() {
+            if self.consumer.is_none() {
+                positions.send_modify(|all| all.values_mut().for_each(|position| *position += 1));
+            }
+            let current = positions.borrow().clone();
+            for (partition, position) in current {
+                self.commit(coordinator, generation, partition, position)
+                    .await?;
+            }
+            self.heartbeat(coordinator, generation).await?;
+            tokio::time::sleep(COMMIT_INTERVAL).await;
+        }
+        Ok(())
     }
 
     async fn open_reader(&self, positions: &Positions) -> Result<Option<Reader>, Interrupt> {
@@ -361,12 +377,14 @@ impl Session {
 }
 
 /// Advances the positions past every record that is read. Never returns.
-async fn consume(reader: Option<&mut Reader>, positions: &mut Positions) {
-    if let Some(reader) = reader {
+async fn consume(reader: Option<Reader>, positions: &watch::Sender<Positions>) -> Infallible {
+    if let Some(mut reader) = reader {
         while let Some(record) = reader.next().await {
             let partition = u8::try_from(record.partition.get());
             let partition = partition.expect("the reader was opened with these partitions");
-            positions.insert(partition, record.offset.next().get());
+            positions.send_modify(|all| {
+                all.insert(partition, record.offset.next().get());
+            });
         }
     }
     std::future::pending().await

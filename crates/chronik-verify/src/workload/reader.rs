@@ -77,7 +77,7 @@ impl Reader {
         while self.next().await.is_some() {}
     }
 
-    /// Reads and records one record; `None` at the end and after an error. Cancel safe.
+    /// Reads and records one record; `None` at the end and after an error.
     pub async fn next(&mut self) -> Option<FetchedRecord> {
         let invoked = self.workload.recorder.stamp();
         match self.fetcher.next().await {
