@@ -52,6 +52,8 @@ pub(crate) struct State {
     pub(crate) logs: BTreeMap<String, Vec<Vec<Bytes>>>,
     /// Partitions that nobody leads.
     pub(crate) leaderless: BTreeSet<(String, usize)>,
+    /// A partition index that metadata assigns to a second broker, and that broker's closed port.
+    pub(crate) stopped_leader: Option<(usize, u16)>,
     pub(crate) connections: usize,
     pub(crate) requests: Vec<ApiKey>,
     next_producer_id: i64,
@@ -200,7 +202,11 @@ impl Fake {
             let is_led = |index: usize| !state.leaderless.contains(&(name.clone(), index));
             let partition = |index| MetadataResponsePartition {
                 partition_index: i32::try_from(index).unwrap(),
-                leader_id: if is_led(index) { 1 } else { -1 },
+                leader_id: match state.stopped_leader {
+                    Some((stale, _)) if stale == index => 2,
+                    _ if is_led(index) => 1,
+                    _ => -1,
+                },
                 leader_epoch: 0,
                 replica_nodes: vec![1],
                 isr_nodes: vec![1],
@@ -214,7 +220,7 @@ impl Fake {
                 ..MetadataResponseTopic::default()
             }
         };
-        MetadataResponse {
+        let mut response = MetadataResponse {
             brokers: vec![MetadataResponseBroker {
                 node_id: 1,
                 host: host.into(),
@@ -225,7 +231,18 @@ impl Fake {
             controller_id: 1,
             topics: names.into_iter().map(topic).collect(),
             ..MetadataResponse::default()
-        }
+        };
+        let stopped = state
+            .stopped_leader
+            .map(|(_, port)| MetadataResponseBroker {
+                node_id: 2,
+                // Sorts after the fake's own address, so a fetcher connects to it second.
+                host: "localhost".into(),
+                port: port.into(),
+                ..MetadataResponseBroker::default()
+            });
+        response.brokers.extend(stopped);
+        response
     }
 }
 

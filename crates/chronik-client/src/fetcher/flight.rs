@@ -1,6 +1,6 @@
 //! Fetches under way: at most one per node, each for the partitions it leads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -69,7 +69,15 @@ impl Fetcher {
         for (addr, asked) in nodes {
             let connection = match self.pool.get(&addr).await {
                 Ok(connection) => connection,
-                Err(_) if !self.flights.is_empty() => continue,
+                // The others are read meanwhile. The metadata must be refreshed, or a stopped
+                // broker would remain the leader for as long as their fetches succeed.
+                Err(_) if !self.flights.is_empty() => {
+                    let topics: BTreeSet<_> = asked.iter().map(|(key, _)| &key.0).collect();
+                    for topic in topics {
+                        self.client.doubt(topic);
+                    }
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             let names_only = asked.iter().any(|(_, leader)| leader.topic_id.is_none());

@@ -121,6 +121,24 @@ async fn reading_goes_on_through_lost_connections_and_moved_leaders() {
 }
 
 #[tokio::test]
+async fn a_stopped_leader_is_replaced_while_fetches_from_other_brokers_succeed() {
+    let fake = hundred(2).await;
+    let listener = chronik_io::net::bind("127.0.0.1:0").await.unwrap();
+    fake.lock().stopped_leader = Some((1, listener.local_addr().unwrap().port()));
+    drop(listener);
+    let ranges = [0, 1].map(|partition| range(partition, Start::Offset(Offset::ZERO), Stop::Never));
+    let opened = Fetcher::open(client(&fake).await, &ranges, FetcherOptions::default()).await;
+    let mut fetcher = opened.unwrap();
+    for _ in 0..100 {
+        assert_eq!(fetcher.next().await.unwrap().unwrap().partition.get(), 0);
+    }
+    fake.lock().stopped_leader = None;
+    let next = tokio::time::timeout(Duration::from_secs(10), fetcher.next()).await;
+    let record = next.expect("the new leader is found").unwrap().unwrap();
+    assert_eq!(record.partition.get(), 1);
+}
+
+#[tokio::test]
 async fn a_read_that_is_given_up_while_it_waits_loses_nothing() {
     let fake = Fake::start(&[("t", 1)]).await;
     let options = FetcherOptions::default();
