@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::env::{Exit, ExitCode};
 use crate::panic;
@@ -18,6 +18,7 @@ use crate::panic;
 /// everything that it awaits, in each crate that polls it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+type Task = BoxFuture<'static, ()>;
 type Panic = Box<dyn Any + Send>;
 
 /// Spawns a task that owns state others wait for: its panic ends the process, because a client
@@ -27,13 +28,52 @@ pub fn spawn_owner(
     name: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
+    spawn_boxed(owned(exit, name, Box::pin(task)))
+}
+
+/// Tasks as [`spawn_owner`] makes them, which are stopped together.
+#[derive(Debug)]
+pub struct Owners {
+    exit: Exit,
+    tasks: JoinSet<()>,
+}
+
+impl Owners {
+    /// No tasks yet. Dropping it aborts them.
+    #[must_use]
+    pub fn new(exit: &Exit) -> Self {
+        let (exit, tasks) = (exit.clone(), JoinSet::new());
+        Self { exit, tasks }
+    }
+
+    /// Adds a task.
+    pub fn spawn(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.add(name, Box::pin(task));
+    }
+
+    fn add(&mut self, name: &'static str, task: Task) {
+        self.tasks.spawn(owned(&self.exit, name, task));
+    }
+
+    /// Aborts all tasks and waits until they have ended.
+    pub async fn shutdown(&mut self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+fn owned(exit: &Exit, name: &'static str, task: Task) -> Task {
     let exit = exit.clone();
-    tokio::spawn(async move {
+    Box::pin(async move {
         if let Err(panic) = catch_panic(task).await {
             let reason = format!("task {name} panicked: {}", panic::message(&*panic));
             exit.request(ExitCode::Internal, &reason);
         }
     })
+}
+
+/// Not generic: tokio compiles several kilobytes of code for each type of future that it spawns.
+fn spawn_boxed(task: Task) -> JoinHandle<()> {
+    tokio::spawn(task)
 }
 
 /// Spawns a task whose panic ends only that task, unless it holds a lock; `on_panic` counts it.
@@ -42,11 +82,11 @@ pub fn spawn_isolated(
     on_panic: impl FnOnce() + Send + 'static,
 ) -> JoinHandle<()> {
     let task = isolated(task);
-    tokio::spawn(async move {
+    spawn_boxed(Box::pin(async move {
         if task.await.is_none() {
             on_panic();
         }
-    })
+    }))
 }
 
 /// Runs `work` so that its panic ends only that work, unless it holds a lock. `None` after a panic.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
 use chronik_io::Env;
-use chronik_io::task::{self, BoxFuture};
+use chronik_io::task::{self, BoxFuture, Owners};
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use tokio::sync::watch;
 
@@ -71,7 +71,7 @@ pub struct Node {
     raft: RaftNode,
     kafka: Vec<SocketAddr>,
     http: Option<SocketAddr>,
-    tasks: tokio::task::JoinSet<()>,
+    tasks: Owners,
 }
 
 impl Node {
@@ -96,7 +96,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(config);
         let health = Health::new();
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut tasks = Owners::new(&env.exit);
         let pages = Pages {
             health: health.clone(),
             recovery: Arc::default(),
@@ -263,29 +263,34 @@ impl Node {
                 replicas: Arc::clone(&replicas),
                 peers: Arc::clone(&broker.peers),
             };
-            tasks.spawn(listener::peer::accept(services, listener));
+            tasks.spawn("peer listener", listener::peer::accept(services, listener));
         }
-        tasks.spawn(formation.run());
-        tasks.spawn(liveness_probe::probe_suspects(
-            Arc::clone(&broker),
-            sessions,
-        ));
-        tasks.spawn(alter_partition::run(Arc::clone(&broker)));
-        tasks.spawn(membership::run(
-            broker.env.clock.clone(),
-            broker.image.clone(),
-            raft.clone(),
-        ));
-        tasks.spawn(partition_maintenance::run(
-            Arc::clone(&broker),
-            raft.clone(),
-        ));
-        tasks.spawn(high_watermarks.keep(Arc::clone(&replicas)));
-        tasks.spawn(replicas.watch_deadlines());
+        tasks.spawn("formation", formation.run());
+        tasks.spawn(
+            "liveness probe",
+            liveness_probe::probe_suspects(Arc::clone(&broker), sessions),
+        );
+        tasks.spawn("alter partition", alter_partition::run(Arc::clone(&broker)));
+        tasks.spawn(
+            "membership",
+            membership::run(broker.env.clock.clone(), broker.image.clone(), raft.clone()),
+        );
+        tasks.spawn(
+            "partition maintenance",
+            partition_maintenance::run(Arc::clone(&broker), raft.clone()),
+        );
+        tasks.spawn(
+            "high watermark checkpoint",
+            high_watermarks.keep(Arc::clone(&replicas)),
+        );
+        tasks.spawn("replica lag", replicas.watch_deadlines());
         run_beside(&broker, &mut tasks);
         for (endpoint, listener) in broker.config.listeners.iter().zip(listeners) {
             let name = endpoint.name.clone().into();
-            tasks.spawn(listener::kafka::accept(Arc::clone(&broker), listener, name));
+            tasks.spawn(
+                "kafka listener",
+                listener::kafka::accept(Arc::clone(&broker), listener, name),
+            );
         }
         Ok(Self {
             broker,
@@ -405,11 +410,11 @@ fn controller_of(config: &NodeConfig) -> Controller {
 }
 
 /// Tasks that only this node's own state depends on.
-fn run_beside(broker: &Arc<Broker>, tasks: &mut tokio::task::JoinSet<()>) {
+fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
     let node = Arc::clone(broker);
-    tasks.spawn(async move { lifecycle::run(node).await });
+    tasks.spawn("lifecycle", async move { lifecycle::run(node).await });
     let node = Arc::clone(broker);
-    tasks.spawn(async move { node.disk_space.watch().await });
+    tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
-    tasks.spawn(async move { retention::run(&node).await });
+    tasks.spawn("retention", async move { retention::run(&node).await });
 }

@@ -15,10 +15,8 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use chronik_io::task;
+use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
-
-use tokio::task::JoinSet;
 
 use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
@@ -117,10 +115,10 @@ async fn groups_page(pages: &Pages, group: Option<&str>) -> Response {
 pub(crate) async fn serve(
     endpoint: &Endpoint,
     pages: Pages,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
-    tasks.spawn(async move {
+    tasks.spawn("http listener", async move {
         if let Err(error) = axum::serve(listener, router(pages)).await {
             tracing::error!(event = "http_ended", %error, "the HTTP server for health checks and metrics failed");
         }
