@@ -1,7 +1,8 @@
 //! Writes the schema as Rust: one file a message, plus the list of them and `ApiKey`.
 //!
 //! A struct becomes its fields, its defaults and one `Wire` impl: two walks over the same
-//! fields, a line each; what a line does is a generic helper of the protocol crate.
+//! fields, a line each; what a line does is a generic helper of the protocol crate. Both walks
+//! are `#[inline]`, so that only the messages in use are compiled to machine code.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -377,8 +378,8 @@ fn emit_wire(message: &Message, def: &Struct, out: &mut String) -> Result<(), St
     let _ = writeln!(
         out,
         "impl Wire for {} {{\nconst MIN_WIRE: usize = {};\n\n\
-         fn read(d: &mut Decoder) -> Result<Self, DecodeError> {{\n{v_read}let mut m = Self::default();\n{read}Ok(m)\n}}\n\n\
-         fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {{\n{v_write}{write}Ok(())\n}}\n}}\n",
+         #[inline]\nfn read(d: &mut Decoder) -> Result<Self, DecodeError> {{\n{v_read}let mut m = Self::default();\n{read}Ok(m)\n}}\n\n\
+         #[inline]\nfn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {{\n{v_write}{write}Ok(())\n}}\n}}\n",
         def.name,
         min_wire(message, def)
     );

@@ -16,6 +16,7 @@ pub struct AddOffsetsToTxnRequest {
 impl Wire for AddOffsetsToTxnRequest {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -27,6 +28,7 @@ impl Wire for AddOffsetsToTxnRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.transactional_id)?;

@@ -22,6 +22,7 @@ pub struct AddPartitionsToTxnRequest {
 impl Wire for AddPartitionsToTxnRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -34,6 +35,7 @@ impl Wire for AddPartitionsToTxnRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(
@@ -84,6 +86,7 @@ pub struct AddPartitionsToTxnTransaction {
 impl Wire for AddPartitionsToTxnTransaction {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.transactional_id = d.read()?;
@@ -95,6 +98,7 @@ impl Wire for AddPartitionsToTxnTransaction {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.transactional_id)?;
         e.write(&self.producer_id)?;
@@ -116,6 +120,7 @@ pub struct AddPartitionsToTxnTopic {
 impl Wire for AddPartitionsToTxnTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -125,6 +130,7 @@ impl Wire for AddPartitionsToTxnTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;

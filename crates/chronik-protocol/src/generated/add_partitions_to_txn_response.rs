@@ -19,6 +19,7 @@ pub struct AddPartitionsToTxnResponse {
 impl Wire for AddPartitionsToTxnResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -30,6 +31,7 @@ impl Wire for AddPartitionsToTxnResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -61,6 +63,7 @@ pub struct AddPartitionsToTxnResult {
 impl Wire for AddPartitionsToTxnResult {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.transactional_id = d.read()?;
@@ -69,6 +72,7 @@ impl Wire for AddPartitionsToTxnResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.transactional_id)?;
         e.write(&self.topic_results)?;
@@ -87,6 +91,7 @@ pub struct AddPartitionsToTxnTopicResult {
 impl Wire for AddPartitionsToTxnTopicResult {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -96,6 +101,7 @@ impl Wire for AddPartitionsToTxnTopicResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;
@@ -115,6 +121,7 @@ pub struct AddPartitionsToTxnPartitionResult {
 impl Wire for AddPartitionsToTxnPartitionResult {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -124,6 +131,7 @@ impl Wire for AddPartitionsToTxnPartitionResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;

@@ -33,6 +33,7 @@ impl Default for AddRaftVoterRequest {
 impl Wire for AddRaftVoterRequest {
     const MIN_WIRE: usize = 27;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -46,6 +47,7 @@ impl Wire for AddRaftVoterRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.cluster_id)?;
@@ -75,6 +77,7 @@ pub struct Listener {
 impl Wire for Listener {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -84,6 +87,7 @@ impl Wire for Listener {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;

@@ -23,6 +23,7 @@ impl Default for AllocateProducerIdsRequest {
 impl Wire for AllocateProducerIdsRequest {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.broker_id = d.read()?;
@@ -31,6 +32,7 @@ impl Wire for AllocateProducerIdsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.broker_id)?;
         e.write(&self.broker_epoch)?;

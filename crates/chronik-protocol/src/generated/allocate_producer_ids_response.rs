@@ -16,6 +16,7 @@ pub struct AllocateProducerIdsResponse {
 impl Wire for AllocateProducerIdsResponse {
     const MIN_WIRE: usize = 19;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -26,6 +27,7 @@ impl Wire for AllocateProducerIdsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;

@@ -14,6 +14,7 @@ pub struct AlterClientQuotasRequest {
 impl Wire for AlterClientQuotasRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -23,6 +24,7 @@ impl Wire for AlterClientQuotasRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.entries)?;
@@ -42,6 +44,7 @@ pub struct EntryData {
 impl Wire for EntryData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -51,6 +54,7 @@ impl Wire for EntryData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.entity)?;
@@ -79,6 +83,7 @@ impl Default for EntityData {
 impl Wire for EntityData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -88,6 +93,7 @@ impl Wire for EntityData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.entity_type)?;
@@ -108,6 +114,7 @@ pub struct OpData {
 impl Wire for OpData {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -118,6 +125,7 @@ impl Wire for OpData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.key)?;

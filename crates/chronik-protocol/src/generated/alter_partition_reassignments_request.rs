@@ -26,6 +26,7 @@ impl Default for AlterPartitionReassignmentsRequest {
 impl Wire for AlterPartitionReassignmentsRequest {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -36,6 +37,7 @@ impl Wire for AlterPartitionReassignmentsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.timeout_ms)?;
@@ -61,6 +63,7 @@ pub struct ReassignableTopic {
 impl Wire for ReassignableTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -69,6 +72,7 @@ impl Wire for ReassignableTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -87,6 +91,7 @@ pub struct ReassignablePartition {
 impl Wire for ReassignablePartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -95,6 +100,7 @@ impl Wire for ReassignablePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.replicas)?;

@@ -26,6 +26,7 @@ impl Default for AlterPartitionRequest {
 impl Wire for AlterPartitionRequest {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.broker_id = d.read()?;
@@ -35,6 +36,7 @@ impl Wire for AlterPartitionRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.broker_id)?;
         e.write(&self.broker_epoch)?;
@@ -54,6 +56,7 @@ pub struct TopicData {
 impl Wire for TopicData {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -62,6 +65,7 @@ impl Wire for TopicData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -86,6 +90,7 @@ pub struct PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 15;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -99,6 +104,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;
@@ -136,6 +142,7 @@ impl Default for BrokerState {
 impl Wire for BrokerState {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.broker_id = d.read()?;
@@ -144,6 +151,7 @@ impl Wire for BrokerState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.broker_id)?;
         e.write(&self.broker_epoch)?;

@@ -14,6 +14,7 @@ pub struct AlterShareGroupOffsetsRequest {
 impl Wire for AlterShareGroupOffsetsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for AlterShareGroupOffsetsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.topics)?;
@@ -40,6 +42,7 @@ pub struct AlterShareGroupOffsetsRequestTopic {
 impl Wire for AlterShareGroupOffsetsRequestTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -48,6 +51,7 @@ impl Wire for AlterShareGroupOffsetsRequestTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.partitions)?;
@@ -66,6 +70,7 @@ pub struct AlterShareGroupOffsetsRequestPartition {
 impl Wire for AlterShareGroupOffsetsRequestPartition {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -74,6 +79,7 @@ impl Wire for AlterShareGroupOffsetsRequestPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.start_offset)?;

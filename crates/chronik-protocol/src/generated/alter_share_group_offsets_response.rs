@@ -17,6 +17,7 @@ pub struct AlterShareGroupOffsetsResponse {
 impl Wire for AlterShareGroupOffsetsResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for AlterShareGroupOffsetsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -48,6 +50,7 @@ pub struct AlterShareGroupOffsetsResponseTopic {
 impl Wire for AlterShareGroupOffsetsResponseTopic {
     const MIN_WIRE: usize = 19;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -57,6 +60,7 @@ impl Wire for AlterShareGroupOffsetsResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.topic_id)?;
@@ -85,6 +89,7 @@ pub struct AlterShareGroupOffsetsResponsePartition {
 impl Wire for AlterShareGroupOffsetsResponsePartition {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -94,6 +99,7 @@ impl Wire for AlterShareGroupOffsetsResponsePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.error_code)?;

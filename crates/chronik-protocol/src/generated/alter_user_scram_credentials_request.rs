@@ -15,6 +15,7 @@ pub struct AlterUserScramCredentialsRequest {
 impl Wire for AlterUserScramCredentialsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.deletions = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for AlterUserScramCredentialsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.deletions)?;
         e.write(&self.upsertions)?;
@@ -41,6 +43,7 @@ pub struct ScramCredentialDeletion {
 impl Wire for ScramCredentialDeletion {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -49,6 +52,7 @@ impl Wire for ScramCredentialDeletion {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.mechanism)?;
@@ -70,6 +74,7 @@ pub struct ScramCredentialUpsertion {
 impl Wire for ScramCredentialUpsertion {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -81,6 +86,7 @@ impl Wire for ScramCredentialUpsertion {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.mechanism)?;

@@ -14,6 +14,7 @@ pub struct AlterUserScramCredentialsResponse {
 impl Wire for AlterUserScramCredentialsResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for AlterUserScramCredentialsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.results)?;
@@ -51,6 +53,7 @@ impl Default for AlterUserScramCredentialsResult {
 impl Wire for AlterUserScramCredentialsResult {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.user = d.read()?;
@@ -60,6 +63,7 @@ impl Wire for AlterUserScramCredentialsResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.user)?;
         e.write(&self.error_code)?;

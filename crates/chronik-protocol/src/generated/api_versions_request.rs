@@ -16,6 +16,7 @@ pub struct ApiVersionsRequest {
 impl Wire for ApiVersionsRequest {
     const MIN_WIRE: usize = 0;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for ApiVersionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 3, &self.client_software_name)?;

@@ -38,6 +38,7 @@ impl Default for ApiVersionsResponse {
 impl Wire for ApiVersionsResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -54,6 +55,7 @@ impl Wire for ApiVersionsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -87,6 +89,7 @@ pub struct ApiVersion {
 impl Wire for ApiVersion {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -97,6 +100,7 @@ impl Wire for ApiVersion {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.api_key)?;
@@ -118,6 +122,7 @@ pub struct SupportedFeatureKey {
 impl Wire for SupportedFeatureKey {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -127,6 +132,7 @@ impl Wire for SupportedFeatureKey {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.min_version)?;
@@ -147,6 +153,7 @@ pub struct FinalizedFeatureKey {
 impl Wire for FinalizedFeatureKey {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -156,6 +163,7 @@ impl Wire for FinalizedFeatureKey {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.max_version_level)?;

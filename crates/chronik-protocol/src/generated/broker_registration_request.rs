@@ -41,6 +41,7 @@ impl Default for BrokerRegistrationRequest {
 impl Wire for BrokerRegistrationRequest {
     const MIN_WIRE: usize = 25;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -57,6 +58,7 @@ impl Wire for BrokerRegistrationRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.broker_id)?;
@@ -90,6 +92,7 @@ pub struct Listener {
 impl Wire for Listener {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -100,6 +103,7 @@ impl Wire for Listener {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;
@@ -121,6 +125,7 @@ pub struct Feature {
 impl Wire for Feature {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -130,6 +135,7 @@ impl Wire for Feature {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.min_supported_version)?;

@@ -18,6 +18,7 @@ pub struct ConsumerGroupCurrentMemberAssignmentValue {
 impl Wire for ConsumerGroupCurrentMemberAssignmentValue {
     const MIN_WIRE: usize = 12;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.member_epoch = d.read()?;
@@ -29,6 +30,7 @@ impl Wire for ConsumerGroupCurrentMemberAssignmentValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.member_epoch)?;
         e.write(&self.previous_member_epoch)?;
@@ -62,6 +64,7 @@ impl Default for TopicPartitions {
 impl Wire for TopicPartitions {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -73,6 +76,7 @@ impl Wire for TopicPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;

@@ -15,6 +15,7 @@ pub struct ConsumerGroupDescribeResponse {
 impl Wire for ConsumerGroupDescribeResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for ConsumerGroupDescribeResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.groups)?;
@@ -64,6 +66,7 @@ impl Default for DescribedGroup {
 impl Wire for DescribedGroup {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -79,6 +82,7 @@ impl Wire for DescribedGroup {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.error_message)?;
@@ -138,6 +142,7 @@ impl Default for Member {
 impl Wire for Member {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -156,6 +161,7 @@ impl Wire for Member {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;
@@ -185,6 +191,7 @@ pub struct TopicPartitions {
 impl Wire for TopicPartitions {
     const MIN_WIRE: usize = 19;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -194,6 +201,7 @@ impl Wire for TopicPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.topic_name)?;
@@ -212,6 +220,7 @@ pub struct Assignment {
 impl Wire for Assignment {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_partitions = d.read()?;
@@ -219,6 +228,7 @@ impl Wire for Assignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_partitions)?;
         e.no_tags(true);

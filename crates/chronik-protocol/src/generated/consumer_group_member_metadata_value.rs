@@ -39,6 +39,7 @@ impl Default for ConsumerGroupMemberMetadataValue {
 impl Wire for ConsumerGroupMemberMetadataValue {
     const MIN_WIRE: usize = 12;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.instance_id = d.read()?;
@@ -56,6 +57,7 @@ impl Wire for ConsumerGroupMemberMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.instance_id)?;
         e.write(&self.rack_id)?;
@@ -93,6 +95,7 @@ impl Nullable for ClassicMemberMetadata {
 impl Wire for ClassicMemberMetadata {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.session_timeout_ms = d.read()?;
@@ -101,6 +104,7 @@ impl Wire for ClassicMemberMetadata {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.session_timeout_ms)?;
         e.write(&self.supported_protocols)?;
@@ -119,6 +123,7 @@ pub struct ClassicProtocol {
 impl Wire for ClassicProtocol {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -127,6 +132,7 @@ impl Wire for ClassicProtocol {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.metadata)?;

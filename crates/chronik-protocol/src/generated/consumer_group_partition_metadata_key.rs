@@ -13,12 +13,14 @@ pub struct ConsumerGroupPartitionMetadataKey {
 impl Wire for ConsumerGroupPartitionMetadataKey {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         Ok(())

@@ -14,6 +14,7 @@ pub struct ConsumerGroupPartitionMetadataValue {
 impl Wire for ConsumerGroupPartitionMetadataValue {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topics = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for ConsumerGroupPartitionMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topics)?;
         e.no_tags(true);
@@ -40,6 +42,7 @@ pub struct TopicMetadata {
 impl Wire for TopicMetadata {
     const MIN_WIRE: usize = 23;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -50,6 +53,7 @@ impl Wire for TopicMetadata {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.topic_name)?;
@@ -70,6 +74,7 @@ pub struct PartitionMetadata {
 impl Wire for PartitionMetadata {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition = d.read()?;
@@ -78,6 +83,7 @@ impl Wire for PartitionMetadata {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition)?;
         e.write(&self.racks)?;

@@ -15,6 +15,7 @@ pub struct ConsumerGroupRegularExpressionValue {
 impl Wire for ConsumerGroupRegularExpressionValue {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topics = d.read()?;
@@ -24,6 +25,7 @@ impl Wire for ConsumerGroupRegularExpressionValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topics)?;
         e.write(&self.version)?;

@@ -15,6 +15,7 @@ pub struct ConsumerProtocolAssignment {
 impl Wire for ConsumerProtocolAssignment {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.assigned_partitions = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for ConsumerProtocolAssignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.assigned_partitions)?;
         e.write(&self.user_data)?;
@@ -39,6 +41,7 @@ pub struct TopicPartition {
 impl Wire for TopicPartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for TopicPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic)?;
         e.write(&self.partitions)?;

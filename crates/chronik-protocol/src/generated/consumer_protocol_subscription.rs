@@ -33,6 +33,7 @@ impl Default for ConsumerProtocolSubscription {
 impl Wire for ConsumerProtocolSubscription {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -44,6 +45,7 @@ impl Wire for ConsumerProtocolSubscription {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topics)?;
@@ -65,6 +67,7 @@ pub struct TopicPartition {
 impl Wire for TopicPartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic = d.read()?;
@@ -72,6 +75,7 @@ impl Wire for TopicPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic)?;
         e.write(&self.partitions)?;

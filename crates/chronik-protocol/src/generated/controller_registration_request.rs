@@ -18,6 +18,7 @@ pub struct ControllerRegistrationRequest {
 impl Wire for ControllerRegistrationRequest {
     const MIN_WIRE: usize = 24;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.controller_id = d.read()?;
@@ -29,6 +30,7 @@ impl Wire for ControllerRegistrationRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.controller_id)?;
         e.write(&self.incarnation_id)?;
@@ -52,6 +54,7 @@ pub struct Listener {
 impl Wire for Listener {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -62,6 +65,7 @@ impl Wire for Listener {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;
@@ -83,6 +87,7 @@ pub struct Feature {
 impl Wire for Feature {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -92,6 +97,7 @@ impl Wire for Feature {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.min_supported_version)?;

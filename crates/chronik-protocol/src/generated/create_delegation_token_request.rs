@@ -29,6 +29,7 @@ impl Default for CreateDelegationTokenRequest {
 impl Wire for CreateDelegationTokenRequest {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -40,6 +41,7 @@ impl Wire for CreateDelegationTokenRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(
@@ -75,6 +77,7 @@ pub struct CreatableRenewers {
 impl Wire for CreatableRenewers {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -84,6 +87,7 @@ impl Wire for CreatableRenewers {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.principal_type)?;

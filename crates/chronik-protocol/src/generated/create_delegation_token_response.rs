@@ -26,6 +26,7 @@ pub struct CreateDelegationTokenResponse {
 impl Wire for CreateDelegationTokenResponse {
     const MIN_WIRE: usize = 35;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -44,6 +45,7 @@ impl Wire for CreateDelegationTokenResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;

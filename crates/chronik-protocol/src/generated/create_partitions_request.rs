@@ -15,6 +15,7 @@ pub struct CreatePartitionsRequest {
 impl Wire for CreatePartitionsRequest {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for CreatePartitionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topics)?;
@@ -56,6 +58,7 @@ impl Default for CreatePartitionsTopic {
 impl Wire for CreatePartitionsTopic {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -66,6 +69,7 @@ impl Wire for CreatePartitionsTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;
@@ -85,6 +89,7 @@ pub struct CreatePartitionsAssignment {
 impl Wire for CreatePartitionsAssignment {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -93,6 +98,7 @@ impl Wire for CreatePartitionsAssignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.broker_ids)?;

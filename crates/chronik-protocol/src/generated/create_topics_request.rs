@@ -25,6 +25,7 @@ impl Default for CreateTopicsRequest {
 impl Wire for CreateTopicsRequest {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -35,6 +36,7 @@ impl Wire for CreateTopicsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topics)?;
@@ -58,6 +60,7 @@ pub struct CreatableTopic {
 impl Wire for CreatableTopic {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -70,6 +73,7 @@ impl Wire for CreatableTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;
@@ -92,6 +96,7 @@ pub struct CreatableReplicaAssignment {
 impl Wire for CreatableReplicaAssignment {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -101,6 +106,7 @@ impl Wire for CreatableReplicaAssignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;
@@ -129,6 +135,7 @@ impl Default for CreatableTopicConfig {
 impl Wire for CreatableTopicConfig {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -138,6 +145,7 @@ impl Wire for CreatableTopicConfig {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;

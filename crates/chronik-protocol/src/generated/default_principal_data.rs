@@ -15,6 +15,7 @@ pub struct DefaultPrincipalData {
 impl Wire for DefaultPrincipalData {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.r#type = d.read()?;
@@ -24,6 +25,7 @@ impl Wire for DefaultPrincipalData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.r#type)?;
         e.write(&self.name)?;

@@ -13,6 +13,7 @@ pub struct DeleteAclsRequest {
 impl Wire for DeleteAclsRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -21,6 +22,7 @@ impl Wire for DeleteAclsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.filters)?;
@@ -58,6 +60,7 @@ impl Default for DeleteAclsFilter {
 impl Wire for DeleteAclsFilter {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -72,6 +75,7 @@ impl Wire for DeleteAclsFilter {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.resource_type_filter)?;

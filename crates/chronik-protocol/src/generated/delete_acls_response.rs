@@ -14,6 +14,7 @@ pub struct DeleteAclsResponse {
 impl Wire for DeleteAclsResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -23,6 +24,7 @@ impl Wire for DeleteAclsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -53,6 +55,7 @@ impl Default for DeleteAclsFilterResult {
 impl Wire for DeleteAclsFilterResult {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -63,6 +66,7 @@ impl Wire for DeleteAclsFilterResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -115,6 +119,7 @@ impl Default for DeleteAclsMatchingAcl {
 impl Wire for DeleteAclsMatchingAcl {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -131,6 +136,7 @@ impl Wire for DeleteAclsMatchingAcl {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;

@@ -13,6 +13,7 @@ pub struct DeleteGroupsRequest {
 impl Wire for DeleteGroupsRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -21,6 +22,7 @@ impl Wire for DeleteGroupsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.groups_names)?;

@@ -14,6 +14,7 @@ pub struct DeleteRecordsRequest {
 impl Wire for DeleteRecordsRequest {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -23,6 +24,7 @@ impl Wire for DeleteRecordsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topics)?;
@@ -42,6 +44,7 @@ pub struct DeleteRecordsTopic {
 impl Wire for DeleteRecordsTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -51,6 +54,7 @@ impl Wire for DeleteRecordsTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;
@@ -70,6 +74,7 @@ pub struct DeleteRecordsPartition {
 impl Wire for DeleteRecordsPartition {
     const MIN_WIRE: usize = 12;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -79,6 +84,7 @@ impl Wire for DeleteRecordsPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;

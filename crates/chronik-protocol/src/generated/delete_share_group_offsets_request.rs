@@ -14,6 +14,7 @@ pub struct DeleteShareGroupOffsetsRequest {
 impl Wire for DeleteShareGroupOffsetsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for DeleteShareGroupOffsetsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.topics)?;
@@ -39,6 +41,7 @@ pub struct DeleteShareGroupOffsetsRequestTopic {
 impl Wire for DeleteShareGroupOffsetsRequestTopic {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for DeleteShareGroupOffsetsRequestTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.no_tags(true);

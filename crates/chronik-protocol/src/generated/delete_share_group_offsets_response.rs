@@ -17,6 +17,7 @@ pub struct DeleteShareGroupOffsetsResponse {
 impl Wire for DeleteShareGroupOffsetsResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for DeleteShareGroupOffsetsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -49,6 +51,7 @@ pub struct DeleteShareGroupOffsetsResponseTopic {
 impl Wire for DeleteShareGroupOffsetsResponseTopic {
     const MIN_WIRE: usize = 21;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -59,6 +62,7 @@ impl Wire for DeleteShareGroupOffsetsResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.topic_id)?;

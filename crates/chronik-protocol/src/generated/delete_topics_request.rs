@@ -18,6 +18,7 @@ pub struct DeleteTopicsRequest {
 impl Wire for DeleteTopicsRequest {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -28,6 +29,7 @@ impl Wire for DeleteTopicsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(v >= 6, &self.topics, self.topics.is_empty(), "Topics")?;
@@ -48,6 +50,7 @@ pub struct DeleteTopicState {
 impl Wire for DeleteTopicState {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -56,6 +59,7 @@ impl Wire for DeleteTopicState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.topic_id)?;

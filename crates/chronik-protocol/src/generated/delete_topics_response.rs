@@ -15,6 +15,7 @@ pub struct DeleteTopicsResponse {
 impl Wire for DeleteTopicsResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -24,6 +25,7 @@ impl Wire for DeleteTopicsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -58,6 +60,7 @@ impl Default for DeletableTopicResult {
 impl Wire for DeletableTopicResult {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -69,6 +72,7 @@ impl Wire for DeletableTopicResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_nullable(true, v >= 6, &self.name, "Name")?;

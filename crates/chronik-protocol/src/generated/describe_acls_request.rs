@@ -33,6 +33,7 @@ impl Default for DescribeAclsRequest {
 impl Wire for DescribeAclsRequest {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -47,6 +48,7 @@ impl Wire for DescribeAclsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.resource_type_filter)?;

@@ -27,6 +27,7 @@ impl Default for DescribeClusterRequest {
 impl Wire for DescribeClusterRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -37,6 +38,7 @@ impl Wire for DescribeClusterRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.include_cluster_authorized_operations)?;

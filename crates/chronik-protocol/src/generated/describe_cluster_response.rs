@@ -36,6 +36,7 @@ impl Default for DescribeClusterResponse {
 impl Wire for DescribeClusterResponse {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -51,6 +52,7 @@ impl Wire for DescribeClusterResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -85,6 +87,7 @@ pub struct DescribeClusterBroker {
 impl Wire for DescribeClusterBroker {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -97,6 +100,7 @@ impl Wire for DescribeClusterBroker {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.broker_id)?;

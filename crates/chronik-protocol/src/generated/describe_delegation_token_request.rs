@@ -21,6 +21,7 @@ impl Default for DescribeDelegationTokenRequest {
 impl Wire for DescribeDelegationTokenRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -29,6 +30,7 @@ impl Wire for DescribeDelegationTokenRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.owners)?;
@@ -47,6 +49,7 @@ pub struct DescribeDelegationTokenOwner {
 impl Wire for DescribeDelegationTokenOwner {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -56,6 +59,7 @@ impl Wire for DescribeDelegationTokenOwner {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.principal_type)?;

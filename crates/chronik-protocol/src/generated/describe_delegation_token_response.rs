@@ -16,6 +16,7 @@ pub struct DescribeDelegationTokenResponse {
 impl Wire for DescribeDelegationTokenResponse {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -26,6 +27,7 @@ impl Wire for DescribeDelegationTokenResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -56,6 +58,7 @@ pub struct DescribedDelegationToken {
 impl Wire for DescribedDelegationToken {
     const MIN_WIRE: usize = 30;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -73,6 +76,7 @@ impl Wire for DescribedDelegationToken {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.principal_type)?;
@@ -110,6 +114,7 @@ pub struct DescribedDelegationTokenRenewer {
 impl Wire for DescribedDelegationTokenRenewer {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -119,6 +124,7 @@ impl Wire for DescribedDelegationTokenRenewer {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.principal_type)?;

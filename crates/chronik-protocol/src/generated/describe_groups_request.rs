@@ -17,6 +17,7 @@ pub struct DescribeGroupsRequest {
 impl Wire for DescribeGroupsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -29,6 +30,7 @@ impl Wire for DescribeGroupsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.groups)?;

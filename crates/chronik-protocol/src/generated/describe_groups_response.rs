@@ -16,6 +16,7 @@ pub struct DescribeGroupsResponse {
 impl Wire for DescribeGroupsResponse {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for DescribeGroupsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 1, &self.throttle_time_ms)?;
@@ -70,6 +72,7 @@ impl Default for DescribedGroup {
 impl Wire for DescribedGroup {
     const MIN_WIRE: usize = 12;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -88,6 +91,7 @@ impl Wire for DescribedGroup {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -137,6 +141,7 @@ pub struct DescribedGroupMember {
 impl Wire for DescribedGroupMember {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -150,6 +155,7 @@ impl Wire for DescribedGroupMember {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;
@@ -174,6 +180,7 @@ pub struct DescribedGroupEvent {
 impl Wire for DescribedGroupEvent {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.at_ms = d.read()?;
@@ -183,6 +190,7 @@ impl Wire for DescribedGroupEvent {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.at_ms)?;
         e.write(&self.generation)?;

@@ -13,6 +13,7 @@ pub struct DescribeProducersRequest {
 impl Wire for DescribeProducersRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topics = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for DescribeProducersRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topics)?;
         e.no_tags(true);
@@ -37,6 +39,7 @@ pub struct TopicRequest {
 impl Wire for TopicRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -45,6 +48,7 @@ impl Wire for TopicRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partition_indexes)?;

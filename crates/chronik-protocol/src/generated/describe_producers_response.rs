@@ -14,6 +14,7 @@ pub struct DescribeProducersResponse {
 impl Wire for DescribeProducersResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for DescribeProducersResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.topics)?;
@@ -40,6 +42,7 @@ pub struct TopicResponse {
 impl Wire for TopicResponse {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -48,6 +51,7 @@ impl Wire for TopicResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -76,6 +80,7 @@ pub struct PartitionResponse {
 impl Wire for PartitionResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -86,6 +91,7 @@ impl Wire for PartitionResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.error_code)?;
@@ -129,6 +135,7 @@ impl Default for ProducerState {
 impl Wire for ProducerState {
     const MIN_WIRE: usize = 37;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.producer_id = d.read()?;
@@ -141,6 +148,7 @@ impl Wire for ProducerState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.producer_id)?;
         e.write(&self.producer_epoch)?;

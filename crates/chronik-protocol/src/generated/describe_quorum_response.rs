@@ -35,6 +35,7 @@ impl Default for DescribeQuorumResponse {
 impl Wire for DescribeQuorumResponse {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -49,6 +50,7 @@ impl Wire for DescribeQuorumResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -73,6 +75,7 @@ pub struct TopicData {
 impl Wire for TopicData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -81,6 +84,7 @@ impl Wire for TopicData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.partitions)?;
@@ -129,6 +133,7 @@ impl Default for PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 25;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -144,6 +149,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;
@@ -175,6 +181,7 @@ pub struct Node {
 impl Wire for Node {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -183,6 +190,7 @@ impl Wire for Node {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.listeners)?;
@@ -202,6 +210,7 @@ pub struct Listener {
 impl Wire for Listener {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -211,6 +220,7 @@ impl Wire for Listener {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;
@@ -255,6 +265,7 @@ impl Nullable for NodeImage {
 impl Wire for NodeImage {
     const MIN_WIRE: usize = 37;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -266,6 +277,7 @@ impl Wire for NodeImage {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.end_offset)?;
@@ -305,6 +317,7 @@ impl Default for ReplicaState {
 impl Wire for ReplicaState {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -317,6 +330,7 @@ impl Wire for ReplicaState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.replica_id)?;

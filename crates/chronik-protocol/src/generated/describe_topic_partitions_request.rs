@@ -30,6 +30,7 @@ impl Default for DescribeTopicPartitionsRequest {
 impl Wire for DescribeTopicPartitionsRequest {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topics = d.read()?;
@@ -42,6 +43,7 @@ impl Wire for DescribeTopicPartitionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topics)?;
         e.write(&self.response_partition_limit)?;
@@ -63,6 +65,7 @@ pub struct TopicRequest {
 impl Wire for TopicRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -70,6 +73,7 @@ impl Wire for TopicRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.no_tags(true);
@@ -97,6 +101,7 @@ impl Nullable for Cursor {
 impl Wire for Cursor {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -105,6 +110,7 @@ impl Wire for Cursor {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.partition_index)?;

@@ -18,6 +18,7 @@ pub struct DescribeTopicPartitionsResponse {
 impl Wire for DescribeTopicPartitionsResponse {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for DescribeTopicPartitionsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.topics)?;
@@ -63,6 +65,7 @@ impl Default for DescribeTopicPartitionsResponseTopic {
 impl Wire for DescribeTopicPartitionsResponseTopic {
     const MIN_WIRE: usize = 26;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -75,6 +78,7 @@ impl Wire for DescribeTopicPartitionsResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.name)?;
@@ -132,6 +136,7 @@ impl Default for DescribeTopicPartitionsResponsePartition {
 impl Wire for DescribeTopicPartitionsResponsePartition {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -150,6 +155,7 @@ impl Wire for DescribeTopicPartitionsResponsePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.partition_index)?;
@@ -194,6 +200,7 @@ impl Nullable for Cursor {
 impl Wire for Cursor {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_name = d.read()?;
@@ -202,6 +209,7 @@ impl Wire for Cursor {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_name)?;
         e.write(&self.partition_index)?;

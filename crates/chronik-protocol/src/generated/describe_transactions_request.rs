@@ -13,6 +13,7 @@ pub struct DescribeTransactionsRequest {
 impl Wire for DescribeTransactionsRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.transactional_ids = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for DescribeTransactionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.transactional_ids)?;
         e.no_tags(true);

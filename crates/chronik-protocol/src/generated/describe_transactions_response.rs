@@ -14,6 +14,7 @@ pub struct DescribeTransactionsResponse {
 impl Wire for DescribeTransactionsResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for DescribeTransactionsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.transaction_states)?;
@@ -46,6 +48,7 @@ pub struct TransactionState {
 impl Wire for TransactionState {
     const MIN_WIRE: usize = 28;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -60,6 +63,7 @@ impl Wire for TransactionState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.transactional_id)?;
@@ -90,6 +94,7 @@ pub struct TopicData {
 impl Wire for TopicData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic = d.read()?;
@@ -98,6 +103,7 @@ impl Wire for TopicData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic)?;
         e.write(&self.partitions)?;

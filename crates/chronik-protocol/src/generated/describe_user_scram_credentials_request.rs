@@ -21,6 +21,7 @@ impl Default for DescribeUserScramCredentialsRequest {
 impl Wire for DescribeUserScramCredentialsRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.users = d.read()?;
@@ -28,6 +29,7 @@ impl Wire for DescribeUserScramCredentialsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.users)?;
         e.no_tags(true);
@@ -44,6 +46,7 @@ pub struct UserName {
 impl Wire for UserName {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -51,6 +54,7 @@ impl Wire for UserName {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.no_tags(true);

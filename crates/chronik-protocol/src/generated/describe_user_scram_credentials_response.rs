@@ -27,6 +27,7 @@ impl Default for DescribeUserScramCredentialsResponse {
 impl Wire for DescribeUserScramCredentialsResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -37,6 +38,7 @@ impl Wire for DescribeUserScramCredentialsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -70,6 +72,7 @@ impl Default for DescribeUserScramCredentialsResult {
 impl Wire for DescribeUserScramCredentialsResult {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.user = d.read()?;
@@ -80,6 +83,7 @@ impl Wire for DescribeUserScramCredentialsResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.user)?;
         e.write(&self.error_code)?;
@@ -106,6 +110,7 @@ pub struct CredentialInfo {
 impl Wire for CredentialInfo {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.mechanism = d.read()?;
@@ -114,6 +119,7 @@ impl Wire for CredentialInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.mechanism)?;
         e.write(&self.iterations)?;

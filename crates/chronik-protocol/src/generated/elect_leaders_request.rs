@@ -26,6 +26,7 @@ impl Default for ElectLeadersRequest {
 impl Wire for ElectLeadersRequest {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -36,6 +37,7 @@ impl Wire for ElectLeadersRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(
@@ -61,6 +63,7 @@ pub struct TopicPartitions {
 impl Wire for TopicPartitions {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -70,6 +73,7 @@ impl Wire for TopicPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topic)?;

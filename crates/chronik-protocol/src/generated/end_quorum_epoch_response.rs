@@ -16,6 +16,7 @@ pub struct EndQuorumEpochResponse {
 impl Wire for EndQuorumEpochResponse {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -28,6 +29,7 @@ impl Wire for EndQuorumEpochResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;
@@ -51,6 +53,7 @@ pub struct TopicData {
 impl Wire for TopicData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -60,6 +63,7 @@ impl Wire for TopicData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topic_name)?;
@@ -89,6 +93,7 @@ pub struct PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -100,6 +105,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;
@@ -128,6 +134,7 @@ pub struct NodeEndpoint {
 impl Wire for NodeEndpoint {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -137,6 +144,7 @@ impl Wire for NodeEndpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.host)?;

@@ -13,12 +13,14 @@ pub struct EndTxnMarker {
 impl Wire for EndTxnMarker {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.coordinator_epoch = d.read()?;
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.coordinator_epoch)?;
         Ok(())

@@ -26,6 +26,7 @@ impl Default for EnvelopeRequest {
 impl Wire for EnvelopeRequest {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.request_data = d.read()?;
@@ -35,6 +36,7 @@ impl Wire for EnvelopeRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.request_data)?;
         e.write(&self.request_principal)?;

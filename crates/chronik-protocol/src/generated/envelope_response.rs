@@ -15,6 +15,7 @@ pub struct EnvelopeResponse {
 impl Wire for EnvelopeResponse {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.response_data = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for EnvelopeResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.response_data)?;
         e.write(&self.error_code)?;

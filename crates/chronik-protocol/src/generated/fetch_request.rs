@@ -51,6 +51,7 @@ impl Default for FetchRequest {
 impl Wire for FetchRequest {
     const MIN_WIRE: usize = 21;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -72,6 +73,7 @@ impl Wire for FetchRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(
@@ -125,6 +127,7 @@ impl Default for ReplicaState {
 impl Wire for ReplicaState {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.replica_id = d.read()?;
@@ -133,6 +136,7 @@ impl Wire for ReplicaState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.replica_id)?;
         e.write(&self.replica_epoch)?;
@@ -154,6 +158,7 @@ pub struct FetchTopic {
 impl Wire for FetchTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -164,6 +169,7 @@ impl Wire for FetchTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v <= 12, &self.topic)?;
@@ -210,6 +216,7 @@ impl Default for FetchPartition {
 impl Wire for FetchPartition {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -227,6 +234,7 @@ impl Wire for FetchPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition)?;
@@ -264,6 +272,7 @@ pub struct ForgottenTopic {
 impl Wire for ForgottenTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -274,6 +283,7 @@ impl Wire for ForgottenTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v <= 12, &self.topic)?;

@@ -22,6 +22,7 @@ pub struct FetchResponse {
 impl Wire for FetchResponse {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -36,6 +37,7 @@ impl Wire for FetchResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -64,6 +66,7 @@ pub struct FetchableTopicResponse {
 impl Wire for FetchableTopicResponse {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -74,6 +77,7 @@ impl Wire for FetchableTopicResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v <= 12, &self.topic)?;
@@ -134,6 +138,7 @@ impl Default for PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 30;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -154,6 +159,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;
@@ -211,6 +217,7 @@ impl Default for EpochEndOffset {
 impl Wire for EpochEndOffset {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -219,6 +226,7 @@ impl Wire for EpochEndOffset {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.end_offset)?;
@@ -246,6 +254,7 @@ impl Default for LeaderIdAndEpoch {
 impl Wire for LeaderIdAndEpoch {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.leader_id = d.read()?;
@@ -254,6 +263,7 @@ impl Wire for LeaderIdAndEpoch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.leader_id)?;
         e.write(&self.leader_epoch)?;
@@ -281,6 +291,7 @@ impl Default for SnapshotId {
 impl Wire for SnapshotId {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.end_offset = d.read()?;
@@ -289,6 +300,7 @@ impl Wire for SnapshotId {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.end_offset)?;
         e.write(&self.epoch)?;
@@ -307,6 +319,7 @@ pub struct AbortedTransaction {
 impl Wire for AbortedTransaction {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -316,6 +329,7 @@ impl Wire for AbortedTransaction {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.producer_id)?;
@@ -337,6 +351,7 @@ pub struct NodeEndpoint {
 impl Wire for NodeEndpoint {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -347,6 +362,7 @@ impl Wire for NodeEndpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.host)?;

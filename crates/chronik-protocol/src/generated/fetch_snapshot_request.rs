@@ -29,6 +29,7 @@ impl Default for FetchSnapshotRequest {
 impl Wire for FetchSnapshotRequest {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.replica_id = d.read()?;
@@ -41,6 +42,7 @@ impl Wire for FetchSnapshotRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.replica_id)?;
         e.write(&self.max_bytes)?;
@@ -63,6 +65,7 @@ pub struct TopicSnapshot {
 impl Wire for TopicSnapshot {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -71,6 +74,7 @@ impl Wire for TopicSnapshot {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -93,6 +97,7 @@ pub struct PartitionSnapshot {
 impl Wire for PartitionSnapshot {
     const MIN_WIRE: usize = 30;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -107,6 +112,7 @@ impl Wire for PartitionSnapshot {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition)?;
@@ -131,6 +137,7 @@ pub struct SnapshotId {
 impl Wire for SnapshotId {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.end_offset = d.read()?;
@@ -139,6 +146,7 @@ impl Wire for SnapshotId {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.end_offset)?;
         e.write(&self.epoch)?;

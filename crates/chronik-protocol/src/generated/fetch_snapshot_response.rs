@@ -18,6 +18,7 @@ pub struct FetchSnapshotResponse {
 impl Wire for FetchSnapshotResponse {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -31,6 +32,7 @@ impl Wire for FetchSnapshotResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -55,6 +57,7 @@ pub struct TopicSnapshot {
 impl Wire for TopicSnapshot {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -63,6 +66,7 @@ impl Wire for TopicSnapshot {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -95,6 +99,7 @@ pub struct PartitionSnapshot {
 impl Wire for PartitionSnapshot {
     const MIN_WIRE: usize = 37;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.index = d.read()?;
@@ -110,6 +115,7 @@ impl Wire for PartitionSnapshot {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.index)?;
         e.write(&self.error_code)?;
@@ -141,6 +147,7 @@ pub struct SnapshotId {
 impl Wire for SnapshotId {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.end_offset = d.read()?;
@@ -149,6 +156,7 @@ impl Wire for SnapshotId {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.end_offset)?;
         e.write(&self.epoch)?;
@@ -167,6 +175,7 @@ pub struct LeaderIdAndEpoch {
 impl Wire for LeaderIdAndEpoch {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.leader_id = d.read()?;
@@ -175,6 +184,7 @@ impl Wire for LeaderIdAndEpoch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.leader_id)?;
         e.write(&self.leader_epoch)?;
@@ -194,6 +204,7 @@ pub struct NodeEndpoint {
 impl Wire for NodeEndpoint {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -203,6 +214,7 @@ impl Wire for NodeEndpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.host)?;

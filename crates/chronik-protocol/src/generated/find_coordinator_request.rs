@@ -18,6 +18,7 @@ pub struct FindCoordinatorRequest {
 impl Wire for FindCoordinatorRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -28,6 +29,7 @@ impl Wire for FindCoordinatorRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(v <= 3, &self.key, self.key.is_empty(), "Key")?;

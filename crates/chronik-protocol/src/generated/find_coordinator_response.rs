@@ -40,6 +40,7 @@ impl Default for FindCoordinatorResponse {
 impl Wire for FindCoordinatorResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -54,6 +55,7 @@ impl Wire for FindCoordinatorResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 1, &self.throttle_time_ms)?;
@@ -100,6 +102,7 @@ impl Default for Coordinator {
 impl Wire for Coordinator {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -112,6 +115,7 @@ impl Wire for Coordinator {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.node_id)?;

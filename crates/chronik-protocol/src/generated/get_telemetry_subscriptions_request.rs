@@ -14,6 +14,7 @@ pub struct GetTelemetrySubscriptionsRequest {
 impl Wire for GetTelemetrySubscriptionsRequest {
     const MIN_WIRE: usize = 17;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.client_instance_id = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for GetTelemetrySubscriptionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.client_instance_id)?;
         e.no_tags(true);

@@ -22,6 +22,7 @@ pub struct GetTelemetrySubscriptionsResponse {
 impl Wire for GetTelemetrySubscriptionsResponse {
     const MIN_WIRE: usize = 38;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -37,6 +38,7 @@ impl Wire for GetTelemetrySubscriptionsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;

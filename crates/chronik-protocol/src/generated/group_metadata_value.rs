@@ -33,6 +33,7 @@ impl Default for GroupMetadataValue {
 impl Wire for GroupMetadataValue {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -46,6 +47,7 @@ impl Wire for GroupMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.protocol_type)?;
@@ -92,6 +94,7 @@ impl Default for MemberMetadata {
 impl Wire for MemberMetadata {
     const MIN_WIRE: usize = 15;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -107,6 +110,7 @@ impl Wire for MemberMetadata {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;

@@ -15,6 +15,7 @@ pub struct HeartbeatResponse {
 impl Wire for HeartbeatResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -24,6 +25,7 @@ impl Wire for HeartbeatResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 1, &self.throttle_time_ms)?;

@@ -14,6 +14,7 @@ pub struct IncrementalAlterConfigsRequest {
 impl Wire for IncrementalAlterConfigsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -23,6 +24,7 @@ impl Wire for IncrementalAlterConfigsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.resources)?;
@@ -43,6 +45,7 @@ pub struct AlterConfigsResource {
 impl Wire for AlterConfigsResource {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -53,6 +56,7 @@ impl Wire for AlterConfigsResource {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.resource_type)?;
@@ -84,6 +88,7 @@ impl Default for AlterableConfig {
 impl Wire for AlterableConfig {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -94,6 +99,7 @@ impl Wire for AlterableConfig {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;

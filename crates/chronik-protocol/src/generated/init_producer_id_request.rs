@@ -35,6 +35,7 @@ impl Default for InitProducerIdRequest {
 impl Wire for InitProducerIdRequest {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -48,6 +49,7 @@ impl Wire for InitProducerIdRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.transactional_id)?;

@@ -33,6 +33,7 @@ impl Default for InitProducerIdResponse {
 impl Wire for InitProducerIdResponse {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -46,6 +47,7 @@ impl Wire for InitProducerIdResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;

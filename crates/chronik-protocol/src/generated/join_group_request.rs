@@ -39,6 +39,7 @@ impl Default for JoinGroupRequest {
 impl Wire for JoinGroupRequest {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -54,6 +55,7 @@ impl Wire for JoinGroupRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.group_id)?;
@@ -84,6 +86,7 @@ pub struct JoinGroupRequestProtocol {
 impl Wire for JoinGroupRequestProtocol {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -93,6 +96,7 @@ impl Wire for JoinGroupRequestProtocol {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;

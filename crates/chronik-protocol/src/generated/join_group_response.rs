@@ -41,6 +41,7 @@ impl Default for JoinGroupResponse {
 impl Wire for JoinGroupResponse {
     const MIN_WIRE: usize = 15;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -57,6 +58,7 @@ impl Wire for JoinGroupResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 2, &self.throttle_time_ms)?;
@@ -90,6 +92,7 @@ pub struct JoinGroupResponseMember {
 impl Wire for JoinGroupResponseMember {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -100,6 +103,7 @@ impl Wire for JoinGroupResponseMember {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;

@@ -14,6 +14,7 @@ pub struct KRaftVersionRecord {
 impl Wire for KRaftVersionRecord {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.version = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for KRaftVersionRecord {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.version)?;
         e.write(&self.k_raft_version)?;

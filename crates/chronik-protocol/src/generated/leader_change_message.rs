@@ -17,6 +17,7 @@ pub struct LeaderChangeMessage {
 impl Wire for LeaderChangeMessage {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.version = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for LeaderChangeMessage {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.version)?;
         e.write(&self.leader_id)?;
@@ -48,6 +50,7 @@ pub struct Voter {
 impl Wire for Voter {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -57,6 +60,7 @@ impl Wire for Voter {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.voter_id)?;

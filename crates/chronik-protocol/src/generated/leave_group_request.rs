@@ -17,6 +17,7 @@ pub struct LeaveGroupRequest {
 impl Wire for LeaveGroupRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -27,6 +28,7 @@ impl Wire for LeaveGroupRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.group_id)?;
@@ -54,6 +56,7 @@ pub struct MemberIdentity {
 impl Wire for MemberIdentity {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -64,6 +67,7 @@ impl Wire for MemberIdentity {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;

@@ -17,6 +17,7 @@ pub struct LeaveGroupResponse {
 impl Wire for LeaveGroupResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -27,6 +28,7 @@ impl Wire for LeaveGroupResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 1, &self.throttle_time_ms)?;
@@ -58,6 +60,7 @@ impl Default for MemberResponse {
 impl Wire for MemberResponse {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -68,6 +71,7 @@ impl Wire for MemberResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;

@@ -15,6 +15,7 @@ pub struct LegacyOffsetCommitValue {
 impl Wire for LegacyOffsetCommitValue {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.offset = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for LegacyOffsetCommitValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.offset)?;
         e.write(&self.metadata)?;

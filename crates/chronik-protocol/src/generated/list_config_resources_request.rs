@@ -14,6 +14,7 @@ pub struct ListConfigResourcesRequest {
 impl Wire for ListConfigResourcesRequest {
     const MIN_WIRE: usize = 1;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -22,6 +23,7 @@ impl Wire for ListConfigResourcesRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(

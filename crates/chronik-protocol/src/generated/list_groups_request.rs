@@ -16,6 +16,7 @@ pub struct ListGroupsRequest {
 impl Wire for ListGroupsRequest {
     const MIN_WIRE: usize = 0;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for ListGroupsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_or_default(

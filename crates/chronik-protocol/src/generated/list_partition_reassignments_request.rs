@@ -23,6 +23,7 @@ impl Default for ListPartitionReassignmentsRequest {
 impl Wire for ListPartitionReassignmentsRequest {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.timeout_ms = d.read()?;
@@ -31,6 +32,7 @@ impl Wire for ListPartitionReassignmentsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.timeout_ms)?;
         e.write(&self.topics)?;
@@ -49,6 +51,7 @@ pub struct ListPartitionReassignmentsTopics {
 impl Wire for ListPartitionReassignmentsTopics {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -57,6 +60,7 @@ impl Wire for ListPartitionReassignmentsTopics {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partition_indexes)?;

@@ -27,6 +27,7 @@ impl Default for ListPartitionReassignmentsResponse {
 impl Wire for ListPartitionReassignmentsResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -37,6 +38,7 @@ impl Wire for ListPartitionReassignmentsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -57,6 +59,7 @@ pub struct OngoingTopicReassignment {
 impl Wire for OngoingTopicReassignment {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -65,6 +68,7 @@ impl Wire for OngoingTopicReassignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -85,6 +89,7 @@ pub struct OngoingPartitionReassignment {
 impl Wire for OngoingPartitionReassignment {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -95,6 +100,7 @@ impl Wire for OngoingPartitionReassignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.replicas)?;

@@ -29,6 +29,7 @@ impl Default for ListTransactionsRequest {
 impl Wire for ListTransactionsRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -40,6 +41,7 @@ impl Wire for ListTransactionsRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.state_filters)?;

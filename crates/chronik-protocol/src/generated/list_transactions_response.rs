@@ -16,6 +16,7 @@ pub struct ListTransactionsResponse {
 impl Wire for ListTransactionsResponse {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -26,6 +27,7 @@ impl Wire for ListTransactionsResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -47,6 +49,7 @@ pub struct TransactionState {
 impl Wire for TransactionState {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.transactional_id = d.read()?;
@@ -56,6 +59,7 @@ impl Wire for TransactionState {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.transactional_id)?;
         e.write(&self.producer_id)?;

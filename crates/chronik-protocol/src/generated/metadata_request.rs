@@ -31,6 +31,7 @@ impl Default for MetadataRequest {
 impl Wire for MetadataRequest {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -45,6 +46,7 @@ impl Wire for MetadataRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_nullable(true, v >= 1, &self.topics, "Topics")?;
@@ -91,6 +93,7 @@ impl Default for MetadataRequestTopic {
 impl Wire for MetadataRequestTopic {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -100,6 +103,7 @@ impl Wire for MetadataRequestTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 10, &self.topic_id)?;

@@ -15,6 +15,7 @@ pub struct OffsetCommitKey {
 impl Wire for OffsetCommitKey {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for OffsetCommitKey {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group)?;
         e.write(&self.topic)?;

@@ -16,6 +16,7 @@ pub struct OffsetCommitResponse {
 impl Wire for OffsetCommitResponse {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for OffsetCommitResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 3, &self.throttle_time_ms)?;
@@ -47,6 +49,7 @@ pub struct OffsetCommitResponseTopic {
 impl Wire for OffsetCommitResponseTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -57,6 +60,7 @@ impl Wire for OffsetCommitResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v <= 9, &self.name)?;
@@ -85,6 +89,7 @@ pub struct OffsetCommitResponsePartition {
 impl Wire for OffsetCommitResponsePartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -94,6 +99,7 @@ impl Wire for OffsetCommitResponsePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;

@@ -35,6 +35,7 @@ impl Default for OffsetCommitValue {
 impl Wire for OffsetCommitValue {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -50,6 +51,7 @@ impl Wire for OffsetCommitValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.offset)?;

@@ -15,6 +15,7 @@ pub struct OffsetDeleteResponse {
 impl Wire for OffsetDeleteResponse {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for OffsetDeleteResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.throttle_time_ms)?;
@@ -41,6 +43,7 @@ pub struct OffsetDeleteResponseTopic {
 impl Wire for OffsetDeleteResponseTopic {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -48,6 +51,7 @@ impl Wire for OffsetDeleteResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -73,6 +77,7 @@ pub struct OffsetDeleteResponsePartition {
 impl Wire for OffsetDeleteResponsePartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -80,6 +85,7 @@ impl Wire for OffsetDeleteResponsePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.error_code)?;

@@ -18,6 +18,7 @@ pub struct ProduceRequest {
 impl Wire for ProduceRequest {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -29,6 +30,7 @@ impl Wire for ProduceRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.transactional_id)?;
@@ -53,6 +55,7 @@ pub struct TopicProduceData {
 impl Wire for TopicProduceData {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -63,6 +66,7 @@ impl Wire for TopicProduceData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v <= 12, &self.name)?;
@@ -83,6 +87,7 @@ pub struct PartitionProduceData {
 impl Wire for PartitionProduceData {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -92,6 +97,7 @@ impl Wire for PartitionProduceData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.index)?;

@@ -19,6 +19,7 @@ pub struct PushTelemetryRequest {
 impl Wire for PushTelemetryRequest {
     const MIN_WIRE: usize = 24;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.client_instance_id = d.read()?;
@@ -30,6 +31,7 @@ impl Wire for PushTelemetryRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.client_instance_id)?;
         e.write(&self.subscription_id)?;

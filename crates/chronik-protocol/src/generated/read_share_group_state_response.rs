@@ -14,6 +14,7 @@ pub struct ReadShareGroupStateResponse {
 impl Wire for ReadShareGroupStateResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.results = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for ReadShareGroupStateResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.results)?;
         e.no_tags(true);
@@ -38,6 +40,7 @@ pub struct ReadStateResult {
 impl Wire for ReadStateResult {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for ReadStateResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -76,6 +80,7 @@ pub struct PartitionResult {
 impl Wire for PartitionResult {
     const MIN_WIRE: usize = 21;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition = d.read()?;
@@ -88,6 +93,7 @@ impl Wire for PartitionResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition)?;
         e.write(&self.error_code)?;
@@ -118,6 +124,7 @@ pub struct StateBatch {
 impl Wire for StateBatch {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -128,6 +135,7 @@ impl Wire for StateBatch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;

@@ -14,6 +14,7 @@ pub struct ReadShareGroupStateSummaryResponse {
 impl Wire for ReadShareGroupStateSummaryResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.results = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for ReadShareGroupStateSummaryResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.results)?;
         e.no_tags(true);
@@ -38,6 +40,7 @@ pub struct ReadStateSummaryResult {
 impl Wire for ReadStateSummaryResult {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for ReadStateSummaryResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -92,6 +96,7 @@ impl Default for PartitionResult {
 impl Wire for PartitionResult {
     const MIN_WIRE: usize = 24;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -106,6 +111,7 @@ impl Wire for PartitionResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition)?;

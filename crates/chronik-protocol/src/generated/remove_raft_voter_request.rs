@@ -26,6 +26,7 @@ impl Default for RemoveRaftVoterRequest {
 impl Wire for RemoveRaftVoterRequest {
     const MIN_WIRE: usize = 22;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.cluster_id = d.read()?;
@@ -35,6 +36,7 @@ impl Wire for RemoveRaftVoterRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.cluster_id)?;
         e.write(&self.voter_id)?;

@@ -15,6 +15,7 @@ pub struct RenewDelegationTokenRequest {
 impl Wire for RenewDelegationTokenRequest {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -24,6 +25,7 @@ impl Wire for RenewDelegationTokenRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.hmac)?;

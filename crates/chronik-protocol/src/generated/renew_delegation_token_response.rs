@@ -15,6 +15,7 @@ pub struct RenewDelegationTokenResponse {
 impl Wire for RenewDelegationTokenResponse {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -25,6 +26,7 @@ impl Wire for RenewDelegationTokenResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.error_code)?;

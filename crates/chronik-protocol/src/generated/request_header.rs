@@ -27,6 +27,7 @@ impl Default for RequestHeader {
 impl Wire for RequestHeader {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -38,6 +39,7 @@ impl Wire for RequestHeader {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.request_api_key)?;

@@ -14,6 +14,7 @@ pub struct SaslHandshakeResponse {
 impl Wire for SaslHandshakeResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for SaslHandshakeResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.mechanisms)?;

@@ -31,6 +31,7 @@ impl Default for ShareAcknowledgeRequest {
 impl Wire for ShareAcknowledgeRequest {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -43,6 +44,7 @@ impl Wire for ShareAcknowledgeRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.group_id)?;
@@ -65,6 +67,7 @@ pub struct AcknowledgeTopic {
 impl Wire for AcknowledgeTopic {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -73,6 +76,7 @@ impl Wire for AcknowledgeTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -91,6 +95,7 @@ pub struct AcknowledgePartition {
 impl Wire for AcknowledgePartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -99,6 +104,7 @@ impl Wire for AcknowledgePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.acknowledgement_batches)?;
@@ -118,6 +124,7 @@ pub struct AcknowledgementBatch {
 impl Wire for AcknowledgementBatch {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -127,6 +134,7 @@ impl Wire for AcknowledgementBatch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;

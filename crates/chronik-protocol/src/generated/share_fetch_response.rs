@@ -20,6 +20,7 @@ pub struct ShareFetchResponse {
 impl Wire for ShareFetchResponse {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -32,6 +33,7 @@ impl Wire for ShareFetchResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -54,6 +56,7 @@ pub struct ShareFetchableTopicResponse {
 impl Wire for ShareFetchableTopicResponse {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -62,6 +65,7 @@ impl Wire for ShareFetchableTopicResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -94,6 +98,7 @@ pub struct PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 22;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -108,6 +113,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.error_code)?;
@@ -138,6 +144,7 @@ pub struct LeaderIdAndEpoch {
 impl Wire for LeaderIdAndEpoch {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.leader_id = d.read()?;
@@ -146,6 +153,7 @@ impl Wire for LeaderIdAndEpoch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.leader_id)?;
         e.write(&self.leader_epoch)?;
@@ -165,6 +173,7 @@ pub struct AcquiredRecords {
 impl Wire for AcquiredRecords {
     const MIN_WIRE: usize = 19;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -174,6 +183,7 @@ impl Wire for AcquiredRecords {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;
@@ -195,6 +205,7 @@ pub struct NodeEndpoint {
 impl Wire for NodeEndpoint {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.node_id = d.read()?;
@@ -205,6 +216,7 @@ impl Wire for NodeEndpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.node_id)?;
         e.write(&self.host)?;

@@ -17,6 +17,7 @@ pub struct ShareGroupCurrentMemberAssignmentValue {
 impl Wire for ShareGroupCurrentMemberAssignmentValue {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.member_epoch = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for ShareGroupCurrentMemberAssignmentValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.member_epoch)?;
         e.write(&self.previous_member_epoch)?;
@@ -47,6 +49,7 @@ pub struct TopicPartitions {
 impl Wire for TopicPartitions {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -55,6 +58,7 @@ impl Wire for TopicPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;

@@ -17,6 +17,7 @@ pub struct ShareGroupHeartbeatRequest {
 impl Wire for ShareGroupHeartbeatRequest {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -28,6 +29,7 @@ impl Wire for ShareGroupHeartbeatRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.member_id)?;

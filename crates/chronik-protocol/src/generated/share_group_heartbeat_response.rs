@@ -22,6 +22,7 @@ pub struct ShareGroupHeartbeatResponse {
 impl Wire for ShareGroupHeartbeatResponse {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -35,6 +36,7 @@ impl Wire for ShareGroupHeartbeatResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -67,6 +69,7 @@ impl Nullable for Assignment {
 impl Wire for Assignment {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_partitions = d.read()?;
@@ -74,6 +77,7 @@ impl Wire for Assignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_partitions)?;
         e.no_tags(true);
@@ -91,6 +95,7 @@ pub struct TopicPartitions {
 impl Wire for TopicPartitions {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -99,6 +104,7 @@ impl Wire for TopicPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;

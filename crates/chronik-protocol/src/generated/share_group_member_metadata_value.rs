@@ -27,6 +27,7 @@ impl Default for ShareGroupMemberMetadataValue {
 impl Wire for ShareGroupMemberMetadataValue {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.rack_id = d.read()?;
@@ -37,6 +38,7 @@ impl Wire for ShareGroupMemberMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.rack_id)?;
         e.write(&self.client_id)?;

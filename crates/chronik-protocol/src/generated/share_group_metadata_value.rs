@@ -14,6 +14,7 @@ pub struct ShareGroupMetadataValue {
 impl Wire for ShareGroupMetadataValue {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for ShareGroupMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.metadata_hash)?;

@@ -16,6 +16,7 @@ pub struct ShareGroupStatePartitionMetadataValue {
 impl Wire for ShareGroupStatePartitionMetadataValue {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.initializing_topics = d.read()?;
@@ -25,6 +26,7 @@ impl Wire for ShareGroupStatePartitionMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.initializing_topics)?;
         e.write(&self.initialized_topics)?;
@@ -45,6 +47,7 @@ pub struct TopicPartitionsInfo {
 impl Wire for TopicPartitionsInfo {
     const MIN_WIRE: usize = 19;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -54,6 +57,7 @@ impl Wire for TopicPartitionsInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.topic_name)?;
@@ -73,6 +77,7 @@ pub struct TopicInfo {
 impl Wire for TopicInfo {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -81,6 +86,7 @@ impl Wire for TopicInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.topic_name)?;

@@ -14,6 +14,7 @@ pub struct ShareGroupTargetAssignmentMemberValue {
 impl Wire for ShareGroupTargetAssignmentMemberValue {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_partitions = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for ShareGroupTargetAssignmentMemberValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_partitions)?;
         e.no_tags(true);
@@ -38,6 +40,7 @@ pub struct TopicPartition {
 impl Wire for TopicPartition {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for TopicPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;

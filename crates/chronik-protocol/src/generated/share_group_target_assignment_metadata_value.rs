@@ -15,6 +15,7 @@ pub struct ShareGroupTargetAssignmentMetadataValue {
 impl Wire for ShareGroupTargetAssignmentMetadataValue {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.assignment_epoch = d.read()?;
@@ -25,6 +26,7 @@ impl Wire for ShareGroupTargetAssignmentMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.assignment_epoch)?;
         let tags = e.begin_tags(true);

@@ -36,6 +36,7 @@ impl Default for ShareSnapshotValue {
 impl Wire for ShareSnapshotValue {
     const MIN_WIRE: usize = 38;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.snapshot_epoch = d.read()?;
@@ -52,6 +53,7 @@ impl Wire for ShareSnapshotValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.snapshot_epoch)?;
         e.write(&self.state_epoch)?;
@@ -80,6 +82,7 @@ pub struct StateBatch {
 impl Wire for StateBatch {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -90,6 +93,7 @@ impl Wire for StateBatch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;

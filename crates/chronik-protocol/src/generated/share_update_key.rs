@@ -16,6 +16,7 @@ pub struct ShareUpdateKey {
 impl Wire for ShareUpdateKey {
     const MIN_WIRE: usize = 22;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -24,6 +25,7 @@ impl Wire for ShareUpdateKey {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.topic_id)?;

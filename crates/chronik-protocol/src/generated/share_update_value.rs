@@ -30,6 +30,7 @@ impl Default for ShareUpdateValue {
 impl Wire for ShareUpdateValue {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.snapshot_epoch = d.read()?;
@@ -43,6 +44,7 @@ impl Wire for ShareUpdateValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.snapshot_epoch)?;
         e.write(&self.leader_epoch)?;
@@ -68,6 +70,7 @@ pub struct StateBatch {
 impl Wire for StateBatch {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -78,6 +81,7 @@ impl Wire for StateBatch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;

@@ -13,6 +13,7 @@ pub struct SnapshotFooterRecord {
 impl Wire for SnapshotFooterRecord {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.version = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for SnapshotFooterRecord {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.version)?;
         e.no_tags(true);

@@ -14,6 +14,7 @@ pub struct SnapshotHeaderRecord {
 impl Wire for SnapshotHeaderRecord {
     const MIN_WIRE: usize = 11;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.version = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for SnapshotHeaderRecord {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.version)?;
         e.write(&self.last_contained_log_timestamp)?;

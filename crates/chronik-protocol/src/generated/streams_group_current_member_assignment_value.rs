@@ -21,6 +21,7 @@ pub struct StreamsGroupCurrentMemberAssignmentValue {
 impl Wire for StreamsGroupCurrentMemberAssignmentValue {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.member_epoch = d.read()?;
@@ -36,6 +37,7 @@ impl Wire for StreamsGroupCurrentMemberAssignmentValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.member_epoch)?;
         e.write(&self.previous_member_epoch)?;
@@ -73,6 +75,7 @@ impl Default for TaskIds {
 impl Wire for TaskIds {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -84,6 +87,7 @@ impl Wire for TaskIds {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;

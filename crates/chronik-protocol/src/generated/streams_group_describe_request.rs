@@ -14,6 +14,7 @@ pub struct StreamsGroupDescribeRequest {
 impl Wire for StreamsGroupDescribeRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_ids = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for StreamsGroupDescribeRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_ids)?;
         e.write(&self.include_authorized_operations)?;

@@ -16,6 +16,7 @@ pub struct StreamsGroupDescribeResponse {
 impl Wire for StreamsGroupDescribeResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -24,6 +25,7 @@ impl Wire for StreamsGroupDescribeResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.groups)?;
@@ -65,6 +67,7 @@ impl Default for DescribedGroup {
 impl Wire for DescribedGroup {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.error_code = d.read()?;
@@ -80,6 +83,7 @@ impl Wire for DescribedGroup {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.error_code)?;
         e.write(&self.error_message)?;
@@ -121,6 +125,7 @@ impl Nullable for Topology {
 impl Wire for Topology {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -129,6 +134,7 @@ impl Wire for Topology {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.subtopologies)?;
@@ -150,6 +156,7 @@ pub struct Subtopology {
 impl Wire for Subtopology {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -161,6 +168,7 @@ impl Wire for Subtopology {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.source_topics)?;
@@ -195,6 +203,7 @@ pub struct Member {
 impl Wire for Member {
     const MIN_WIRE: usize = 28;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.member_id = d.read()?;
@@ -216,6 +225,7 @@ impl Wire for Member {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.member_id)?;
         e.write(&self.member_epoch)?;
@@ -257,6 +267,7 @@ impl Nullable for Endpoint {
 impl Wire for Endpoint {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.host = d.read()?;
@@ -265,6 +276,7 @@ impl Wire for Endpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.host)?;
         e.write(&self.port)?;
@@ -284,6 +296,7 @@ pub struct TaskOffset {
 impl Wire for TaskOffset {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -293,6 +306,7 @@ impl Wire for TaskOffset {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partition)?;
@@ -313,6 +327,7 @@ pub struct Assignment {
 impl Wire for Assignment {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.active_tasks = d.read()?;
@@ -322,6 +337,7 @@ impl Wire for Assignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.active_tasks)?;
         e.write(&self.standby_tasks)?;
@@ -341,6 +357,7 @@ pub struct TaskIds {
 impl Wire for TaskIds {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -349,6 +366,7 @@ impl Wire for TaskIds {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;
@@ -367,6 +385,7 @@ pub struct KeyValue {
 impl Wire for KeyValue {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -375,6 +394,7 @@ impl Wire for KeyValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.value)?;
@@ -395,6 +415,7 @@ pub struct TopicInfo {
 impl Wire for TopicInfo {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -405,6 +426,7 @@ impl Wire for TopicInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;

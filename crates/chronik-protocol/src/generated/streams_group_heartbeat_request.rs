@@ -55,6 +55,7 @@ impl Default for StreamsGroupHeartbeatRequest {
 impl Wire for StreamsGroupHeartbeatRequest {
     const MIN_WIRE: usize = 27;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -78,6 +79,7 @@ impl Wire for StreamsGroupHeartbeatRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.member_id)?;
@@ -121,6 +123,7 @@ impl Nullable for Topology {
 impl Wire for Topology {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -129,6 +132,7 @@ impl Wire for Topology {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.subtopologies)?;
@@ -152,6 +156,7 @@ pub struct Subtopology {
 impl Wire for Subtopology {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -165,6 +170,7 @@ impl Wire for Subtopology {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.source_topics)?;
@@ -189,6 +195,7 @@ pub struct CopartitionGroup {
 impl Wire for CopartitionGroup {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.source_topics = d.read()?;
@@ -198,6 +205,7 @@ impl Wire for CopartitionGroup {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.source_topics)?;
         e.write(&self.source_topic_regex)?;
@@ -217,6 +225,7 @@ pub struct KeyValue {
 impl Wire for KeyValue {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -225,6 +234,7 @@ impl Wire for KeyValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.value)?;
@@ -245,6 +255,7 @@ pub struct TopicInfo {
 impl Wire for TopicInfo {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -255,6 +266,7 @@ impl Wire for TopicInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -285,6 +297,7 @@ impl Nullable for Endpoint {
 impl Wire for Endpoint {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.host = d.read()?;
@@ -293,6 +306,7 @@ impl Wire for Endpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.host)?;
         e.write(&self.port)?;
@@ -312,6 +326,7 @@ pub struct TaskOffset {
 impl Wire for TaskOffset {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -321,6 +336,7 @@ impl Wire for TaskOffset {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partition)?;
@@ -340,6 +356,7 @@ pub struct TaskIds {
 impl Wire for TaskIds {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -348,6 +365,7 @@ impl Wire for TaskIds {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;

@@ -47,6 +47,7 @@ impl Default for StreamsGroupHeartbeatResponse {
 impl Wire for StreamsGroupHeartbeatResponse {
     const MIN_WIRE: usize = 34;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -67,6 +68,7 @@ impl Wire for StreamsGroupHeartbeatResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -98,6 +100,7 @@ pub struct EndpointToPartitions {
 impl Wire for EndpointToPartitions {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.user_endpoint = d.read()?;
@@ -107,6 +110,7 @@ impl Wire for EndpointToPartitions {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.user_endpoint)?;
         e.write(&self.active_partitions)?;
@@ -126,6 +130,7 @@ pub struct Status {
 impl Wire for Status {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.status_code = d.read()?;
@@ -134,6 +139,7 @@ impl Wire for Status {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.status_code)?;
         e.write(&self.status_detail)?;
@@ -152,6 +158,7 @@ pub struct TopicPartition {
 impl Wire for TopicPartition {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic = d.read()?;
@@ -160,6 +167,7 @@ impl Wire for TopicPartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic)?;
         e.write(&self.partitions)?;
@@ -178,6 +186,7 @@ pub struct TaskIds {
 impl Wire for TaskIds {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -186,6 +195,7 @@ impl Wire for TaskIds {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;
@@ -204,6 +214,7 @@ pub struct Endpoint {
 impl Wire for Endpoint {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.host = d.read()?;
@@ -212,6 +223,7 @@ impl Wire for Endpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.host)?;
         e.write(&self.port)?;

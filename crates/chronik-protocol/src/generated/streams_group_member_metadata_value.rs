@@ -37,6 +37,7 @@ impl Default for StreamsGroupMemberMetadataValue {
 impl Wire for StreamsGroupMemberMetadataValue {
     const MIN_WIRE: usize = 16;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.instance_id = d.read()?;
@@ -52,6 +53,7 @@ impl Wire for StreamsGroupMemberMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.instance_id)?;
         e.write(&self.rack_id)?;
@@ -87,6 +89,7 @@ impl Nullable for Endpoint {
 impl Wire for Endpoint {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.host = d.read()?;
@@ -95,6 +98,7 @@ impl Wire for Endpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.host)?;
         e.write(&self.port)?;
@@ -113,6 +117,7 @@ pub struct KeyValue {
 impl Wire for KeyValue {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -121,6 +126,7 @@ impl Wire for KeyValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.value)?;

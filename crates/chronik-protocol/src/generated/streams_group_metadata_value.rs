@@ -29,6 +29,7 @@ impl Default for StreamsGroupMetadataValue {
 impl Wire for StreamsGroupMetadataValue {
     const MIN_WIRE: usize = 13;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -41,6 +42,7 @@ impl Wire for StreamsGroupMetadataValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.metadata_hash)?;
@@ -69,6 +71,7 @@ pub struct LastAssignmentConfig {
 impl Wire for LastAssignmentConfig {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -77,6 +80,7 @@ impl Wire for LastAssignmentConfig {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.value)?;

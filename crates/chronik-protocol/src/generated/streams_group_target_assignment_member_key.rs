@@ -14,6 +14,7 @@ pub struct StreamsGroupTargetAssignmentMemberKey {
 impl Wire for StreamsGroupTargetAssignmentMemberKey {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for StreamsGroupTargetAssignmentMemberKey {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.member_id)?;

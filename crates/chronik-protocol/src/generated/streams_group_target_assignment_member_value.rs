@@ -15,6 +15,7 @@ pub struct StreamsGroupTargetAssignmentMemberValue {
 impl Wire for StreamsGroupTargetAssignmentMemberValue {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.active_tasks = d.read()?;
@@ -24,6 +25,7 @@ impl Wire for StreamsGroupTargetAssignmentMemberValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.active_tasks)?;
         e.write(&self.standby_tasks)?;
@@ -43,6 +45,7 @@ pub struct TaskIds {
 impl Wire for TaskIds {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -51,6 +54,7 @@ impl Wire for TaskIds {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;

@@ -14,6 +14,7 @@ pub struct StreamsGroupTopologyValue {
 impl Wire for StreamsGroupTopologyValue {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.epoch = d.read()?;
@@ -22,6 +23,7 @@ impl Wire for StreamsGroupTopologyValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.epoch)?;
         e.write(&self.subtopologies)?;
@@ -45,6 +47,7 @@ pub struct Subtopology {
 impl Wire for Subtopology {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.subtopology_id = d.read()?;
@@ -58,6 +61,7 @@ impl Wire for Subtopology {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.subtopology_id)?;
         e.write(&self.source_topics)?;
@@ -82,6 +86,7 @@ pub struct CopartitionGroup {
 impl Wire for CopartitionGroup {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.source_topics = d.read()?;
@@ -91,6 +96,7 @@ impl Wire for CopartitionGroup {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.source_topics)?;
         e.write(&self.source_topic_regex)?;
@@ -110,6 +116,7 @@ pub struct TopicConfig {
 impl Wire for TopicConfig {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.key = d.read()?;
@@ -118,6 +125,7 @@ impl Wire for TopicConfig {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.key)?;
         e.write(&self.value)?;
@@ -138,6 +146,7 @@ pub struct TopicInfo {
 impl Wire for TopicInfo {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -148,6 +157,7 @@ impl Wire for TopicInfo {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;

@@ -23,6 +23,7 @@ pub struct SyncGroupRequest {
 impl Wire for SyncGroupRequest {
     const MIN_WIRE: usize = 9;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -37,6 +38,7 @@ impl Wire for SyncGroupRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.group_id)?;
@@ -66,6 +68,7 @@ pub struct SyncGroupRequestAssignment {
 impl Wire for SyncGroupRequestAssignment {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -75,6 +78,7 @@ impl Wire for SyncGroupRequestAssignment {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.member_id)?;

@@ -21,6 +21,7 @@ pub struct SyncGroupResponse {
 impl Wire for SyncGroupResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -33,6 +34,7 @@ impl Wire for SyncGroupResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write_if(v >= 1, &self.throttle_time_ms)?;

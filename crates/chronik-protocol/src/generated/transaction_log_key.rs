@@ -13,12 +13,14 @@ pub struct TransactionLogKey {
 impl Wire for TransactionLogKey {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.transactional_id = d.read()?;
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.transactional_id)?;
         Ok(())

@@ -45,6 +45,7 @@ impl Default for TransactionLogValue {
 impl Wire for TransactionLogValue {
     const MIN_WIRE: usize = 33;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -65,6 +66,7 @@ impl Wire for TransactionLogValue {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.producer_id)?;
@@ -105,6 +107,7 @@ pub struct PartitionsSchema {
 impl Wire for PartitionsSchema {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -114,6 +117,7 @@ impl Wire for PartitionsSchema {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.topic)?;

@@ -14,6 +14,7 @@ pub struct TxnOffsetCommitResponse {
 impl Wire for TxnOffsetCommitResponse {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -23,6 +24,7 @@ impl Wire for TxnOffsetCommitResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -42,6 +44,7 @@ pub struct TxnOffsetCommitResponseTopic {
 impl Wire for TxnOffsetCommitResponseTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -51,6 +54,7 @@ impl Wire for TxnOffsetCommitResponseTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.name)?;
@@ -78,6 +82,7 @@ pub struct TxnOffsetCommitResponsePartition {
 impl Wire for TxnOffsetCommitResponsePartition {
     const MIN_WIRE: usize = 6;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -87,6 +92,7 @@ impl Wire for TxnOffsetCommitResponsePartition {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition_index)?;

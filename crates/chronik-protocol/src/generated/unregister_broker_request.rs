@@ -13,6 +13,7 @@ pub struct UnregisterBrokerRequest {
 impl Wire for UnregisterBrokerRequest {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.broker_id = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for UnregisterBrokerRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.broker_id)?;
         e.no_tags(true);

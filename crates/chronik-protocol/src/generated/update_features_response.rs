@@ -28,6 +28,7 @@ impl Default for UpdateFeaturesResponse {
 impl Wire for UpdateFeaturesResponse {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -39,6 +40,7 @@ impl Wire for UpdateFeaturesResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.throttle_time_ms)?;
@@ -71,6 +73,7 @@ impl Default for UpdatableFeatureResult {
 impl Wire for UpdatableFeatureResult {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.feature = d.read()?;
@@ -80,6 +83,7 @@ impl Wire for UpdatableFeatureResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.feature)?;
         e.write(&self.error_code)?;

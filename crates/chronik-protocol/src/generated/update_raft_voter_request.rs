@@ -32,6 +32,7 @@ impl Default for UpdateRaftVoterRequest {
 impl Wire for UpdateRaftVoterRequest {
     const MIN_WIRE: usize = 32;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.cluster_id = d.read()?;
@@ -44,6 +45,7 @@ impl Wire for UpdateRaftVoterRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.cluster_id)?;
         e.write(&self.current_leader_epoch)?;
@@ -67,6 +69,7 @@ pub struct Listener {
 impl Wire for Listener {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -76,6 +79,7 @@ impl Wire for Listener {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;
@@ -95,6 +99,7 @@ pub struct KRaftVersionFeature {
 impl Wire for KRaftVersionFeature {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.min_supported_version = d.read()?;
@@ -103,6 +108,7 @@ impl Wire for KRaftVersionFeature {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.min_supported_version)?;
         e.write(&self.max_supported_version)?;

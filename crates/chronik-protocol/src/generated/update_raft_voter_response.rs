@@ -16,6 +16,7 @@ pub struct UpdateRaftVoterResponse {
 impl Wire for UpdateRaftVoterResponse {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
@@ -27,6 +28,7 @@ impl Wire for UpdateRaftVoterResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
@@ -61,6 +63,7 @@ impl Default for CurrentLeader {
 impl Wire for CurrentLeader {
     const MIN_WIRE: usize = 14;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.leader_id = d.read()?;
@@ -71,6 +74,7 @@ impl Wire for CurrentLeader {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.leader_id)?;
         e.write(&self.leader_epoch)?;

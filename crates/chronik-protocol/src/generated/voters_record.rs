@@ -15,6 +15,7 @@ pub struct VotersRecord {
 impl Wire for VotersRecord {
     const MIN_WIRE: usize = 4;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.version = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for VotersRecord {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.version)?;
         e.write(&self.voters)?;
@@ -43,6 +45,7 @@ pub struct Voter {
 impl Wire for Voter {
     const MIN_WIRE: usize = 27;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.voter_id = d.read()?;
@@ -53,6 +56,7 @@ impl Wire for Voter {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.voter_id)?;
         e.write(&self.voter_directory_id)?;
@@ -74,6 +78,7 @@ pub struct Endpoint {
 impl Wire for Endpoint {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -83,6 +88,7 @@ impl Wire for Endpoint {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.host)?;
@@ -102,6 +108,7 @@ pub struct KRaftVersionFeature {
 impl Wire for KRaftVersionFeature {
     const MIN_WIRE: usize = 5;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.min_supported_version = d.read()?;
@@ -110,6 +117,7 @@ impl Wire for KRaftVersionFeature {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.min_supported_version)?;
         e.write(&self.max_supported_version)?;

@@ -15,6 +15,7 @@ pub struct WriteShareGroupStateRequest {
 impl Wire for WriteShareGroupStateRequest {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.group_id = d.read()?;
@@ -23,6 +24,7 @@ impl Wire for WriteShareGroupStateRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.group_id)?;
         e.write(&self.topics)?;
@@ -41,6 +43,7 @@ pub struct WriteStateData {
 impl Wire for WriteStateData {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -49,6 +52,7 @@ impl Wire for WriteStateData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -85,6 +89,7 @@ impl Default for PartitionData {
 impl Wire for PartitionData {
     const MIN_WIRE: usize = 22;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -98,6 +103,7 @@ impl Wire for PartitionData {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.partition)?;
@@ -123,6 +129,7 @@ pub struct StateBatch {
 impl Wire for StateBatch {
     const MIN_WIRE: usize = 20;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.first_offset = d.read()?;
@@ -133,6 +140,7 @@ impl Wire for StateBatch {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;

@@ -14,6 +14,7 @@ pub struct WriteShareGroupStateResponse {
 impl Wire for WriteShareGroupStateResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.results = d.read()?;
@@ -21,6 +22,7 @@ impl Wire for WriteShareGroupStateResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.results)?;
         e.no_tags(true);
@@ -38,6 +40,7 @@ pub struct WriteStateResult {
 impl Wire for WriteStateResult {
     const MIN_WIRE: usize = 18;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topic_id = d.read()?;
@@ -46,6 +49,7 @@ impl Wire for WriteStateResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
@@ -73,6 +77,7 @@ pub struct PartitionResult {
 impl Wire for PartitionResult {
     const MIN_WIRE: usize = 8;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition = d.read()?;
@@ -82,6 +87,7 @@ impl Wire for PartitionResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition)?;
         e.write(&self.error_code)?;

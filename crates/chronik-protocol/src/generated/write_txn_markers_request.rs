@@ -13,6 +13,7 @@ pub struct WriteTxnMarkersRequest {
 impl Wire for WriteTxnMarkersRequest {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.markers = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for WriteTxnMarkersRequest {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.markers)?;
         e.no_tags(true);
@@ -42,6 +44,7 @@ pub struct WritableTxnMarker {
 impl Wire for WritableTxnMarker {
     const MIN_WIRE: usize = 17;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
@@ -55,6 +58,7 @@ impl Wire for WritableTxnMarker {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
         e.write(&self.producer_id)?;
@@ -78,6 +82,7 @@ pub struct WritableTxnMarkerTopic {
 impl Wire for WritableTxnMarkerTopic {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -86,6 +91,7 @@ impl Wire for WritableTxnMarkerTopic {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partition_indexes)?;

@@ -13,6 +13,7 @@ pub struct WriteTxnMarkersResponse {
 impl Wire for WriteTxnMarkersResponse {
     const MIN_WIRE: usize = 2;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.markers = d.read()?;
@@ -20,6 +21,7 @@ impl Wire for WriteTxnMarkersResponse {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.markers)?;
         e.no_tags(true);
@@ -37,6 +39,7 @@ pub struct WritableTxnMarkerResult {
 impl Wire for WritableTxnMarkerResult {
     const MIN_WIRE: usize = 10;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.producer_id = d.read()?;
@@ -45,6 +48,7 @@ impl Wire for WritableTxnMarkerResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.producer_id)?;
         e.write(&self.topics)?;
@@ -71,6 +75,7 @@ pub struct WritableTxnMarkerTopicResult {
 impl Wire for WritableTxnMarkerTopicResult {
     const MIN_WIRE: usize = 3;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.name = d.read()?;
@@ -79,6 +84,7 @@ impl Wire for WritableTxnMarkerTopicResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.name)?;
         e.write(&self.partitions)?;
@@ -105,6 +111,7 @@ pub struct WritableTxnMarkerPartitionResult {
 impl Wire for WritableTxnMarkerPartitionResult {
     const MIN_WIRE: usize = 7;
 
+    #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.partition_index = d.read()?;
@@ -113,6 +120,7 @@ impl Wire for WritableTxnMarkerPartitionResult {
         Ok(m)
     }
 
+    #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition_index)?;
         e.write(&self.error_code)?;
