@@ -13,17 +13,12 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+const OPENRAFT: &str = "openraft";
+
 /// Starts logging. `level` is a level or a filter; `format` is `text` or `json`.
 pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
-    // openraft narrates every tick; whoever wants that names it.
-    let directives = if level.contains([',', '=']) {
-        level.to_owned()
-    } else {
-        format!("{level},openraft=error")
-    };
-    let filter = EnvFilter::try_new(with_logger_aliases(&directives)).map_err(|error| {
-        format!("chronik.log.level: {level:?} is not a valid log level or filter: {error}")
-    })?;
+    let directives = directives(level)?;
+    let filter = EnvFilter::new(with_logger_aliases(&directives));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_timer(UtcMillis)
@@ -46,8 +41,65 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     };
     Ok(Levels {
         directives,
+        names_openraft: level.contains(OPENRAFT),
         changed: Mutex::default(),
         reload,
+    })
+}
+
+/// The filter that a value of `chronik.log.level` means. It always has a level for the root logger.
+pub(crate) fn directives(level: &str) -> Result<String, String> {
+    let invalid = |why: String| {
+        format!("chronik.log.level: {level:?} is not a valid log level or filter: {why}")
+    };
+    let parts = level.split(',').map(str::trim);
+    let parts = parts.filter(|part| !part.is_empty()).map(directive);
+    let mut parts = parts.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    let root = parts.iter().rev().find_map(|part| level_name(part));
+    if root.is_none() {
+        let root = if parts.is_empty() { "info" } else { "error" };
+        parts.insert(0, root.to_owned());
+    }
+    // openraft logs every tick, so a filter has to name it to get more than its errors.
+    if root != Some("off") && !parts.iter().any(|part| part.starts_with(OPENRAFT)) {
+        parts.push(format!("{OPENRAFT}=error"));
+    }
+    let text = parts.join(",");
+    EnvFilter::try_new(with_logger_aliases(&text)).map_err(|error| invalid(error.to_string()))?;
+    Ok(text)
+}
+
+/// One part of a filter. `EnvFilter` takes any unknown word for a logger's name, and then logs nothing.
+fn directive(text: &str) -> Result<String, String> {
+    const LEVELS: &str = "the levels are error, warn, info, debug, trace and off";
+    if text.contains('[') {
+        return Ok(text.to_owned());
+    }
+    let Some((logger, level)) = text.split_once('=') else {
+        let is_logger = LOGGERS.iter().any(|logger| text.starts_with(logger));
+        let known = level_name(text).or_else(|| is_logger.then_some(text));
+        return known.map(str::to_owned).ok_or_else(|| LEVELS.to_owned());
+    };
+    let level = match level.trim() {
+        "" => "trace",
+        level => level_name(level).ok_or(LEVELS)?,
+    };
+    Ok(match logger.trim() {
+        ROOT_LOGGER => level.to_owned(),
+        logger => format!("{logger}={level}"),
+    })
+}
+
+/// The level that a word means, including the names of log4j, syslog and Python.
+fn level_name(word: &str) -> Option<&'static str> {
+    Some(match word.to_ascii_lowercase().as_str() {
+        "off" | "0" => "off",
+        "error" | "err" | "fatal" | "critical" | "1" => "error",
+        "warn" | "warning" | "2" => "warn",
+        "info" | "3" => "info",
+        "debug" | "4" => "debug",
+        "trace" | "all" | "5" => "trace",
+        _ => return None,
     })
 }
 
@@ -57,8 +109,23 @@ type Reload = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 pub(crate) struct Levels {
     /// What counted at start.
     directives: String,
+    /// Whether the operator chose openraft's level at start.
+    names_openraft: bool,
     changed: Mutex<BTreeMap<String, LogLevel>>,
     reload: Reload,
+}
+
+impl Levels {
+    /// Called when the shutdown begins: openraft reports each of its channels that closes as an error.
+    pub(crate) fn silence_openraft(&self) {
+        let changed = self.changed.lock();
+        if self.names_openraft || changed.keys().any(|name| name.starts_with(OPENRAFT)) {
+            return;
+        }
+        let text = with_changes(&self.directives, &changed) + &format!(",{OPENRAFT}=off");
+        // After a failure the filter stays as it was, which only costs some log lines.
+        let _ = (self.reload)(EnvFilter::new(with_logger_aliases(&text)));
+    }
 }
 
 impl LogLevels for Levels {
@@ -194,5 +261,60 @@ mod tests {
         assert_eq!(rfc3339(253_402_300_800_000), "10000-01-01T00:00:00.000Z");
         assert_eq!(rfc3339(i64::MAX), "292278994-08-17T07:12:55.807Z");
         assert_eq!(rfc3339(i64::MIN), "-292275055-05-16T16:47:04.192Z");
+    }
+
+    #[test]
+    fn no_spelling_of_a_level_turns_the_log_off() {
+        for (level, expected) in [
+            ("warning", "warn,openraft=error"),
+            (" FATAL ", "error,openraft=error"),
+            ("", "info,openraft=error"),
+            ("off", "off"),
+            ("root=DEBUG", "debug,openraft=error"),
+            (
+                "info, chronik_log = Warning",
+                "info,chronik_log=warn,openraft=error",
+            ),
+            (
+                "chronik_log=debug",
+                "error,chronik_log=debug,openraft=error",
+            ),
+            ("chronik_log", "error,chronik_log,openraft=error"),
+            ("info,openraft=debug", "info,openraft=debug"),
+        ] {
+            assert_eq!(directives(level).as_deref(), Ok(expected), "{level}");
+        }
+        for level in [
+            "verbose",
+            "inof",
+            "info,loud",
+            "chronik_log=loud",
+            "info debug",
+        ] {
+            let error = directives(level).unwrap_err();
+            assert!(error.contains("the levels are"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_shutdown_silences_openraft_unless_the_filter_names_it() {
+        let filter_at_shutdown = |names_openraft| {
+            let (sender, filters) = std::sync::mpsc::channel();
+            let levels = Levels {
+                directives: directives("info").unwrap(),
+                names_openraft,
+                changed: Mutex::default(),
+                reload: Box::new(move |filter: EnvFilter| {
+                    sender.send(filter.to_string()).map_err(|e| e.to_string())
+                }),
+            };
+            levels.silence_openraft();
+            filters.try_recv().ok()
+        };
+        assert_eq!(
+            filter_at_shutdown(false).as_deref(),
+            Some("openraft=off,info")
+        );
+        assert_eq!(filter_at_shutdown(true), None);
     }
 }

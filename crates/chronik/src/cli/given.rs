@@ -15,6 +15,7 @@ use chronik_server::settings::{Kind, NodeConfig, SETTINGS, Source};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;
+use crate::logging;
 
 /// Variables that are no settings of a node.
 const OTHERS: [&str; 2] = ["CHRONIK_CONFIG", "CHRONIK_BOOTSTRAP"];
@@ -85,6 +86,7 @@ pub(super) fn read(file: Option<&Path>, args: &ArgMatches) -> Result<Configured,
     given.extend(from_environment()?);
     given.extend(from_flags(args));
     let mut config = resolve(given)?;
+    logging::directives(config.text("chronik.log.level")).map_err(usage)?;
     let remarks = read_secret(&mut config)?.into_iter().collect();
     Ok(Configured {
         config,

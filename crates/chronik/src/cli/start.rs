@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use chronik_io::{Env, ExitCode};
 use chronik_server::settings::NodeConfig;
-use chronik_server::{LogLevels, Node, StartError};
+use chronik_server::{Node, StartError};
 use clap::{ArgMatches, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -59,11 +59,11 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     outcome
 }
 
-async fn serve(config: NodeConfig, levels: Arc<dyn LogLevels>) -> Outcome {
+async fn serve(config: NodeConfig, levels: Arc<logging::Levels>) -> Outcome {
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
-    let node = Node::start_with_log(env, config, levels).await;
+    let node = Node::start_with_log(env, config, levels.clone()).await;
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)
@@ -78,15 +78,15 @@ async fn serve(config: NodeConfig, levels: Arc<dyn LogLevels>) -> Outcome {
     let watchdog = os::Watchdog::from_environment();
     tokio::select! {
         () = node.until_ready() => os::notify("READY=1"),
-        _ = terminate.recv() => return stop(node, terminate, interrupt).await,
-        _ = interrupt.recv() => return stop(node, terminate, interrupt).await,
+        _ = terminate.recv() => return stop(node, &levels, terminate, interrupt).await,
+        _ = interrupt.recv() => return stop(node, &levels, terminate, interrupt).await,
     }
     tokio::select! {
         () = watchdog.run() => unreachable!("the watchdog runs for ever"),
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    stop(node, terminate, interrupt).await
+    stop(node, &levels, terminate, interrupt).await
 }
 
 pub(super) fn signals(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Failure> {
@@ -101,10 +101,12 @@ pub(super) fn signals(kind: SignalKind) -> Result<tokio::signal::unix::Signal, F
 /// Stops cleanly; a second signal ends at once, which is safe: nothing acknowledged depends on it.
 async fn stop(
     node: Node,
+    levels: &logging::Levels,
     mut terminate: tokio::signal::unix::Signal,
     mut interrupt: tokio::signal::unix::Signal,
 ) -> Outcome {
     os::notify("STOPPING=1");
+    levels.silence_openraft();
     tracing::info!(
         event = "stopping",
         "stopping with a controlled shutdown; a second signal exits immediately"

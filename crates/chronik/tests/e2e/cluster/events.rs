@@ -90,6 +90,22 @@ impl Cluster {
     }
 }
 
+#[test]
+fn stopping_all_nodes_at_once_logs_no_raw_openraft_errors() {
+    let mut cluster = Cluster::new();
+    // openraft's errors depend on what its tasks are doing at that moment.
+    for _ in 0..3 {
+        cluster.start_all();
+        let nodes = [1, 2, 3].map(|id| cluster.take(id));
+        for node in &nodes {
+            node.signal(chronik_testkit::Signal::TERM);
+        }
+        assert_eq!(nodes.map(crate::node::Node::ended), [Some(0); 3]);
+    }
+    let lines = cluster.bad_lines();
+    assert!(lines.lines().all(|line| event(line).is_some()), "{lines}");
+}
+
 fn event(line: &str) -> Option<&str> {
     line.split_once("event=\"")?.1.split('"').next()
 }
