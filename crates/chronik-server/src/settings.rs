@@ -14,6 +14,7 @@ mod names;
 mod node_config;
 #[cfg(test)]
 mod reference;
+mod spelling;
 pub(crate) mod topic;
 
 use std::fmt;
@@ -26,6 +27,7 @@ pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
+pub use spelling::without_unit;
 
 /// What a setting's text must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,11 +117,6 @@ impl Setting {
         format!("CHRONIK_{}", name.replace(['.', '-'], "_").to_uppercase())
     }
 
-    /// Whether a text is legal; the problem in words.
-    pub fn check(&self, text: &str) -> Result<(), String> {
-        self.kind.check(text)
-    }
-
     /// Finds a row by its name.
     pub fn by_name(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
@@ -144,8 +141,10 @@ pub fn is_kept_by_cluster(name: &str) -> bool {
 pub enum Source {
     /// The table.
     Default,
-    /// The TOML file.
+    /// The configuration file.
     File,
+    /// `KAFKA_*`, as in Kafka's container image.
+    KafkaEnvironment,
     /// `CHRONIK_*`.
     Environment,
     /// The command line.
@@ -157,6 +156,7 @@ impl fmt::Display for Source {
         f.write_str(match self {
             Self::Default => "default",
             Self::File => "file",
+            Self::KafkaEnvironment => "KAFKA_* variable",
             Self::Environment => "environment",
             Self::Flag => "command line",
         })
@@ -333,7 +333,7 @@ pub const SETTINGS: &[Setting] = &[
         "LEVEL",
         "info",
         Kind::Text,
-        "Level of the server log: error, warn, info, debug, trace, or a filter such as info,chronik::metadata=trace.",
+        "Level of the server log: error, warn, info, debug, trace, or a filter such as info,chronik_log::journal=debug.",
     ),
     flag(
         "chronik.log.format",

@@ -60,16 +60,6 @@ fn unknown_to_brokers(name: &str) -> Option<String> {
 
 /// What to do about a name that a node's own settings do not have.
 pub(super) fn unknown_to_nodes(name: &str) -> String {
-    let renamed = RENAMED.iter().find(|(kafkas, ..)| *kafkas == name);
-    if let Some((_, ours, factor)) = renamed {
-        return match *factor {
-            1 => format!("unknown setting; use {ours}"),
-            factor => format!("unknown setting; use {ours} and multiply the value by {factor}"),
-        };
-    }
-    if name == "log.dir" {
-        return "unknown setting; use log.dirs".to_owned();
-    }
     if is_kept_by_cluster(name) {
         return format!(
             "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}=VALUE`"
@@ -107,9 +97,6 @@ mod tests {
     #[test]
     fn a_name_of_kafkas_that_a_node_does_not_have_comes_with_what_to_do() {
         let told = [
-            "log.retention.hours",
-            "broker.id",
-            "log.dir",
             "num.io.threads",
             "super.users",
             "unclean.leader.election.enable",
@@ -118,9 +105,6 @@ mod tests {
         ]
         .map(unknown_to_nodes);
         expect_test::expect![[r#"
-            unknown setting; use log.retention.ms and multiply the value by 3600000
-            unknown setting; use node.id
-            unknown setting; use log.dirs
             has no effect in Chronik, remove it: all work shares one thread pool with a thread per CPU core
             has no effect in Chronik, remove it: authorization is not supported yet, so any client that can connect has full access
             this is a dynamic cluster-wide setting: use `chronik config set --cluster unclean.leader.election.enable=VALUE`

@@ -152,10 +152,10 @@ impl NodeConfig {
             };
             match Setting::by_name(&name) {
                 None => problems.push(problem(unknown_to_nodes(&name))),
-                Some(setting) => match setting.kind.check(&value) {
+                Some(setting) => match setting.normalize(&value) {
                     Err(text) if setting.kind == Kind::Secret => problems.push(problem(text)),
                     Err(text) => problems.push(problem(format!("{value:?}: {text}"))),
-                    Ok(()) => {
+                    Ok(value) => {
                         let shown = match setting.kind {
                             Kind::Secret => {
                                 secret = value;

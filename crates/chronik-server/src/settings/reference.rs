@@ -17,19 +17,31 @@ Settings have their Kafka names; those that only Chronik has start with `chronik
 
 | To set | Use |
 |---|---|
-| a node setting at startup | a flag of `chronik start`, an environment variable, or the TOML file of `--config FILE` |
+| a node setting at startup | a flag of `chronik start`, an environment variable, or the file of `--config FILE` |
 | a node setting without a restart | `chronik config set --cluster NAME=VALUE`, or `--broker ID` for one broker |
 | a topic setting | `chronik config set --topic TOPIC NAME=VALUE`, or `--config NAME=VALUE` of `chronik topic create` |
 
-Precedence, highest first: topic, `--broker`, `--cluster`, flag, environment variable, file, default.
+Precedence, highest first: topic, `--broker`, `--cluster`, flag, `CHRONIK_*` variable, `KAFKA_*` variable, file, default.
 
-The TOML key is the setting's name. Quote fractions, and write lists as arrays or comma-separated strings:
+The TOML key is the setting's name. Write lists as arrays or comma-separated strings:
 
 ```toml
 node.id = 1
 listeners = ["0.0.0.0:9092"]
-log.cleaner.min.cleanable.ratio = "0.3"
+log.cleaner.min.cleanable.ratio = 0.3
+log.retention.ms = "7d"
 ```
+
+| Value | Accepted forms |
+|---|---|
+| time | a number in the unit of the setting's name, or with `ms`, `s`, `m`, `h`, `d` or `w` |
+| size | bytes, or with `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024) or `KB`, `MB`, `GB`, `TB` (powers of 1000) |
+| boolean, or one of several words | any case |
+| path | `~` is the home directory; variables such as `$HOME` are rejected |
+
+Units also work in `chronik config set` and `chronik topic`. Kafka's `log.retention.minutes`, `log.retention.hours`,
+`log.roll.hours`, `log.roll.jitter.hours`, `log.dir` and `broker.id` are aliases; within one source, the smaller unit wins.
+A node also reads [Kafka's files and variables](operations.md#using-a-kafka-configuration).
 
 `chronik config check FILE` validates a file, `chronik config import server.properties` converts a Kafka broker's
 file, and `chronik config describe` shows the current values and their sources.
@@ -45,7 +57,8 @@ const WITHOUT_EFFECT: &str = "
 
 These are reported by DescribeConfigs and `chronik config describe --all`, so that Kafka tools keep working. Those
 that Kafka can change at run time are validated and stored, except that `remote.storage.enable=true` is rejected.
-A node's TOML file rejects all of them, and `chronik config import` skips or converts them.
+A node's TOML file rejects them, except for the aliases above and the
+[listener and quorum settings](operations.md#using-a-kafka-configuration) that a node translates at startup.
 ";
 
 /// Kafka's defaults, where Chronik's differ.

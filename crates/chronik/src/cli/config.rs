@@ -4,8 +4,6 @@ mod cluster_wide;
 mod import;
 mod in_words;
 
-use std::path::Path;
-
 use chronik_server::settings::SETTINGS;
 use clap::{Arg, ArgMatches, Command, ValueHint};
 
@@ -28,12 +26,12 @@ pub(super) fn command() -> Command {
             Command::new("check")
                 .about("Validate a configuration file and summarise how the node would start")
                 .after_help(
-                    "Flags and CHRONIK_* environment variables override the file, as in `chronik start`.",
+                    "Flags, CHRONIK_* and KAFKA_* environment variables override the file, as in `chronik start`.",
                 )
                 .arg(
                     Arg::new("FILE")
                         .value_hint(ValueHint::FilePath)
-                        .required(true).help("TOML configuration file"),
+                        .required(true).help("Configuration file: TOML, or a Kafka server.properties"),
                 ),
         ))
         .subcommand(cluster_wide::describe_command())
@@ -50,7 +48,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
-            let found = given::read(Some(Path::new(path)), args)?;
+            let found = given::read(Some(path.as_str()), args)?;
             let mut out = Output::new();
             out.line(&format!("{path}: {} settings, valid", found.in_file))?;
             out.bytes(in_words::of(&found.config).as_bytes())?;

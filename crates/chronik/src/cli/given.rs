@@ -1,28 +1,39 @@
 //! How flags, environment and file become the settings of a node, for `start`, `config check` and those
 //! who ask where a node is.
 //!
-//! The one place that reads `CHRONIK_*` and the cluster's secret, which no message repeats.
+//! The one place that reads the environment and the cluster's secret, which no message repeats.
 //! Absent: what a setting means, which the table of `chronik-server` says.
 
-use std::collections::BTreeMap;
+mod environment;
+pub(super) mod file;
+pub(super) mod kafka;
+mod paths;
+pub(super) mod properties;
+
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{Kind, NodeConfig, SETTINGS, Source};
+use chronik_server::settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;
 use crate::logging;
+use file::ConfigFile;
+use kafka::{Purpose, Translation};
 
-/// Variables that are no settings of a node.
-const OTHERS: [&str; 2] = ["CHRONIK_CONFIG", "CHRONIK_BOOTSTRAP"];
+/// Settings that have the syntax of a list and use one address.
+const SINGLE_ADDRESSES: [&str; 3] = [
+    "chronik.http.listener",
+    "chronik.internal.listener",
+    "chronik.internal.advertised.listener",
+];
 /// Far more than a secret has.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
-type Given = Vec<(String, String, Source)>;
+/// Names, values and their sources.
+pub(super) type Given = Vec<(String, String, Source)>;
 
 /// A node's settings as they were found.
 pub(super) struct Configured {
@@ -40,12 +51,22 @@ pub(super) fn file_option() -> Arg {
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)
         .env("CHRONIK_CONFIG")
-        .help("TOML configuration file; the keys are the setting names")
+        .help(
+            "Configuration file: TOML with the setting names as keys, or a Kafka server.properties",
+        )
 }
 
 /// Adds the flag of every setting that has one.
-pub(super) fn with_settings(mut command: Command) -> Command {
-    for setting in SETTINGS {
+pub(super) fn with_settings(command: Command) -> Command {
+    with_flags(command, SETTINGS.iter())
+}
+
+/// Adds the flags of these settings.
+pub(super) fn with_flags(
+    mut command: Command,
+    settings: impl Iterator<Item = &'static Setting>,
+) -> Command {
+    for setting in settings {
         let Some(flag) = setting.flag else { continue };
         let default = match setting.default {
             "" => String::new(),
@@ -80,14 +101,50 @@ pub(super) fn with_settings(mut command: Command) -> Command {
 
 /// Lays flags over the environment over the file, and reads the cluster's secret. All problems
 /// become one message.
-pub(super) fn read(file: Option<&Path>, args: &ArgMatches) -> Result<Configured, Failure> {
-    let mut given = file.map_or_else(|| Ok(Vec::new()), from_file)?;
+pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
+    let mut found = read_all(file, from_flags(args))?;
+    logging::directives(found.config.text("chronik.log.level")).map_err(usage)?;
+    found.remarks.extend(read_secret(&mut found.config)?);
+    Ok(found)
+}
+
+/// Lays the environment over a node's file. Who only asks that node need not know the cluster's secret,
+/// and may not be allowed to read it.
+pub(super) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
+    Ok(read_all(Some(file), Vec::new())?.config)
+}
+
+fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
+    let invalid = |why: String| usage(format!("invalid configuration: {why}"));
+    let mut remarks = Vec::new();
+    let file = path.map(|path| {
+        let expanded = paths::expand(path).unwrap_or_else(|_| path.into());
+        ConfigFile::read(&expanded).map_err(usage)
+    });
+    let ConfigFile {
+        mut given,
+        is_properties,
+    } = file.transpose()?.unwrap_or_default();
     let in_file = given.len();
-    given.extend(from_environment()?);
-    given.extend(from_flags(args));
-    let mut config = resolve(given)?;
-    logging::directives(config.text("chronik.log.level")).map_err(usage)?;
-    let remarks = read_secret(&mut config)?.into_iter().collect();
+    if is_properties {
+        remove_unused(&mut given, &mut remarks);
+    }
+    given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
+    given.extend(flags);
+    let translation = Translation {
+        given,
+        purpose: Purpose::Start,
+        is_properties,
+        remarks: &mut remarks,
+    };
+    let mut given = translation.run().map_err(invalid)?;
+    paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
+    let config = resolve(given).map_err(invalid)?;
+    for name in SINGLE_ADDRESSES {
+        if kafka::items(config.text(name)).count() > 1 {
+            remarks.push(format!("{name}: only the last address is used"));
+        }
+    }
     Ok(Configured {
         config,
         in_file,
@@ -95,29 +152,47 @@ pub(super) fn read(file: Option<&Path>, args: &ArgMatches) -> Result<Configured,
     })
 }
 
-/// Lays the environment over a node's file. Who only asks that node need not know the cluster's secret,
-/// and may not be allowed to read it.
-pub(super) fn read_without_secret(file: &Path) -> Result<NodeConfig, Failure> {
-    let mut given = from_file(file)?;
-    given.extend(from_environment()?);
-    resolve(given)
+/// Kafka starts with settings that it does not use, so its file gets warnings where TOML gets errors.
+fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) {
+    let mut unused = Vec::new();
+    for (name, ..) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
+        match kafka::warning(&name) {
+            Some(warning) => warnings.push(format!("{name} is ignored: {warning}")),
+            None => unused.push(name),
+        }
+    }
+    if !unused.is_empty() {
+        warnings.push(format!(
+            "these settings have no effect: {}",
+            unused.join(", ")
+        ));
+    }
 }
 
-fn resolve(given: Given) -> Result<NodeConfig, Failure> {
+/// The typed settings, or all problems in one line.
+pub(super) fn resolve(given: Given) -> Result<NodeConfig, String> {
     NodeConfig::resolve(given).map_err(|problems| {
         let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        usage(format!("invalid configuration: {}", lines.join("; ")))
+        lines.join("; ")
     })
+}
+
+/// The variables that name the cluster's secret.
+pub(super) fn secret_from_environment() -> Given {
+    let mut given = environment::read(std::env::vars_os(), &mut Vec::new()).unwrap_or_default();
+    given.retain(|(name, ..)| name.starts_with("chronik.cluster.secret"));
+    given
 }
 
 fn usage(text: String) -> Failure {
     Failure::new(ExitCode::Usage, text)
 }
 
-fn from_flags(args: &ArgMatches) -> Given {
+/// The settings among the flags that a command has.
+pub(super) fn from_flags(args: &ArgMatches) -> Given {
     let mut given = Vec::new();
     for setting in SETTINGS.iter().filter(|setting| setting.flag.is_some()) {
-        if let Some(values) = args.get_many::<String>(setting.name) {
+        if let Ok(Some(values)) = args.try_get_many::<String>(setting.name) {
             let repeatable = matches!(
                 setting.name,
                 "listeners" | "advertised.listeners" | "chronik.voters" | "chronik.join"
@@ -132,96 +207,6 @@ fn from_flags(args: &ArgMatches) -> Given {
         }
     }
     given
-}
-
-/// A variable that names no setting is an error, as a misspelt one would otherwise be a silent
-/// default.
-fn from_environment() -> Result<Given, Failure> {
-    let names: BTreeMap<String, &str> = SETTINGS.iter().map(|s| (s.variable(), s.name)).collect();
-    let mut given = Vec::new();
-    for (variable, value) in std::env::vars() {
-        if !variable.starts_with("CHRONIK_") || OTHERS.contains(&variable.as_str()) {
-            continue;
-        }
-        let name = names.get(&variable).ok_or_else(|| {
-            usage(format!("unknown environment variable {variable}; `chronik config reference` lists the valid ones"))
-        })?;
-        given.push(((*name).to_owned(), value, Source::Environment));
-    }
-    Ok(given)
-}
-
-/// Settings of a TOML file. Dots in names may be written as dotted keys or as tables.
-fn from_file(path: &Path) -> Result<Given, Failure> {
-    let shown = path.display();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| usage(format!("cannot read {shown}: {error}")))?;
-    let is_kafkas = || {
-        usage(format!(
-            "{shown}: this is a Kafka properties file: convert it to TOML with `chronik config import {shown}`"
-        ))
-    };
-    if path.extension().is_some_and(|end| end == "properties") {
-        return Err(is_kafkas());
-    }
-    // The line itself may hold what nobody is to see.
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
-        if is_properties(&text) {
-            return is_kafkas();
-        }
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.unwrap_or_default().matches('\n').count() + 1;
-        usage(format!("{shown}, line {line}: {}", error.message()))
-    })?;
-    let mut given = Vec::new();
-    flatten("", &table, &mut given).map_err(|text| usage(format!("{shown}: {text}")))?;
-    Ok(given)
-}
-
-/// Whether a text that is no TOML is a file of Java properties: texts without quotes, and nothing
-/// that only TOML has.
-fn is_properties(text: &str) -> bool {
-    let mut has_bare_text = false;
-    let lines = text.lines().map(str::trim);
-    for line in lines.filter(|line| !line.starts_with(['#', '!'])) {
-        let value = line.split_once('=').map_or("", |(_, value)| value.trim());
-        if line.starts_with('[') || value.starts_with(['"', '\'', '[', '{']) {
-            return false;
-        }
-        let is_text = value.starts_with(|c: char| c.is_alphabetic() || c == '/');
-        has_bare_text |= is_text && !matches!(value, "true" | "false");
-    }
-    has_bare_text
-}
-
-fn flatten(prefix: &str, table: &toml::Table, given: &mut Given) -> Result<(), String> {
-    for (key, value) in table {
-        let name = if prefix.is_empty() {
-            key.clone()
-        } else {
-            format!("{prefix}.{key}")
-        };
-        let text = match value {
-            toml::Value::Table(inner) => {
-                flatten(&name, inner, given)?;
-                continue;
-            }
-            toml::Value::String(text) => text.clone(),
-            toml::Value::Integer(number) => number.to_string(),
-            toml::Value::Boolean(flag) => flag.to_string(),
-            toml::Value::Array(items) => items
-                .iter()
-                .map(|item| item.as_str().map(str::to_owned))
-                .collect::<Option<Vec<_>>>()
-                .ok_or_else(|| format!("{name}: an array must contain only strings"))?
-                .join(","),
-            toml::Value::Float(_) | toml::Value::Datetime(_) => {
-                return Err(format!("{name}: must be a string, an integer or a boolean"));
-            }
-        };
-        given.push((name, text, Source::File));
-    }
-    Ok(())
 }
 
 /// Reads the cluster's secret where it is in a file. Says so if others can read it too.
@@ -269,27 +254,5 @@ mod tests {
             let name = "chronik.form.with.majority".to_owned();
             assert_eq!(given(flag), [(name, value.to_owned(), Source::Flag)]);
         }
-    }
-
-    #[test]
-    fn a_brokers_file_is_told_from_toml_with_a_mistake() {
-        assert!(is_properties(include_str!("config/server.properties")));
-        assert!(is_properties("# \"a\"\nlog.dirs=/data\nnum.partitions=3\n"));
-        assert!(!is_properties("log.dirs = /data\nbroker.rack = \"a\"\n"));
-        assert!(!is_properties("[log]\ndirs = /data\n"));
-        assert!(!is_properties("num.partitions = 3 4\n"));
-    }
-
-    #[test]
-    fn dotted_keys_and_tables_name_the_same_setting() {
-        let read = |text: &str| {
-            let mut given = Vec::new();
-            flatten("", &text.parse().unwrap(), &mut given).unwrap();
-            given
-        };
-        let expected = vec![("node.id".to_owned(), "7".to_owned(), Source::File)];
-        assert_eq!(read("node.id = 7"), expected);
-        assert_eq!(read("[node]\nid = 7"), expected);
-        assert_eq!(read("\"node.id\" = \"7\""), expected);
     }
 }

@@ -24,7 +24,8 @@ A flag takes precedence over its variable.
 |---|---|
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
 | `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |
-| other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). A command that reads node settings rejects unknown ones. |
+| other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). Unknown ones are ignored, with a warning for a likely typo. |
+| `KAFKA_*` | Node settings as in Kafka's container image, below `CHRONIK_*`; see [operations.md](operations.md#using-a-kafka-configuration). |
 | `NOTIFY_SOCKET`, `WATCHDOG_USEC` | Set by systemd. `chronik start` reports readiness and sends watchdog pings. |
 ";
 
@@ -62,10 +63,10 @@ fn section(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
-    // The flags of node settings are listed once, under `chronik start`.
+    // `config check` has all flags of node settings, which are listed under `chronik start`.
     let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
     let (repeated, listed): (Vec<_>, Vec<_>) =
-        args.partition(|arg| setting(arg).is_some() && path != "chronik start");
+        args.partition(|arg| setting(arg).is_some() && path == "chronik config check");
     if !listed.is_empty() {
         text += "\n| Argument | Default | Variable | Description |\n|---|---|---|---|\n";
         text.extend(listed.into_iter().map(row));

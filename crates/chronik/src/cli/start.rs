@@ -1,6 +1,5 @@
 //! `chronik start`: runs a node until it is told to stop.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use chronik_io::{Env, ExitCode};
@@ -17,7 +16,7 @@ pub(super) fn command() -> Command {
     let command = Command::new("start")
         .about("Start a node (broker and controller)")
         .after_help(
-            "Precedence, highest first: flags, CHRONIK_* environment variables, the configuration file, defaults. \
+            "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration file, defaults. \
              `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
         .arg(given::file_option());
@@ -25,7 +24,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let file = args.get_one::<String>("config").map(Path::new);
+    let file = args.get_one::<String>("config").map(String::as_str);
     let Configured {
         config, remarks, ..
     } = given::read(file, args)?;

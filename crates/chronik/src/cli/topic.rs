@@ -140,7 +140,10 @@ fn config_arg() -> Arg {
 pub(super) fn parse_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
-            Ok((name.trim().to_owned(), value.trim().to_owned()))
+            // The broker validates whatever is not a number with a unit.
+            let plain = chronik_server::settings::without_unit(name.trim(), value);
+            let value = plain.unwrap_or_else(|_| value.trim().to_owned());
+            Ok((name.trim().to_owned(), value))
         }
         _ => Err("expected NAME=VALUE".to_owned()),
     }
@@ -343,6 +346,7 @@ mod tests {
     fn a_setting_may_contain_equals_signs() {
         let parsed = parse_config("a = b=c").unwrap();
         assert_eq!(parsed, ("a".to_owned(), "b=c".to_owned()));
+        assert_eq!(parse_config("retention.ms=7d").unwrap().1, "604800000");
         assert!(parse_config("a").is_err());
         assert!(parse_config("=b").is_err());
     }

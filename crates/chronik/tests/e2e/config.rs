@@ -1,8 +1,12 @@
 //! Flags, environment and file as the binary reads them.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 
-use crate::node::data_dir;
+use chronik_testkit::Launcher;
+
+use crate::node::{BINARY, Node, data_dir};
 
 fn chronik(args: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_chronik"))
@@ -50,40 +54,161 @@ fn a_wrong_file_or_variable_is_one_line_with_the_name_and_exit_code_two() {
     );
     assert_eq!(err.lines().count(), 1, "{err}");
 
-    let (code, _, err) = chronik(&["start"], &[("CHRONIK_NODEID", "3")]);
-    assert_eq!(code, Some(2));
-    assert!(err.contains("CHRONIK_NODEID"), "{err}");
-
     std::fs::write(&file, "[node]\nid = 3\n").unwrap();
     let (code, out, _) = chronik(&["config", "check", file.to_str().unwrap()], &[]);
     assert_eq!(code, Some(0), "{out}");
+
+    let wrong = [("CHRONIK_NODE_ID", "three")];
+    let (code, _, err) = chronik(&["config", "check", file.to_str().unwrap()], &wrong);
+    assert_eq!(code, Some(2));
+    assert!(err.contains("node.id (environment)"), "{err}");
+}
+
+/// Runs `config check` on a new file; returns the exit code and all output.
+fn check(name: &str, text: &str, environment: &[(&str, &str)]) -> (Option<i32>, String) {
+    let dir = data_dir();
+    let file = dir.path().join(name);
+    std::fs::write(&file, text).unwrap();
+    let (code, out, err) = chronik(&["config", "check", file.to_str().unwrap()], environment);
+    (code, out + &err)
+}
+
+/// The value of a broker setting on a running node.
+fn value_of(node: &Node, id: &str, name: &str) -> String {
+    let (_, text) = node.command(&["config", "describe", "--broker", id, "--json"]);
+    let entries: Vec<serde_json::Value> = serde_json::from_str(&text).expect(&text);
+    let entry = entries.iter().find(|entry| entry["name"] == name);
+    entry.expect(name)["value"].as_str().unwrap().to_owned()
 }
 
 #[test]
-fn a_brokers_file_and_names_that_only_kafka_has_come_with_what_to_do() {
-    let dir = data_dir();
-    let check = |name: &str, text: &str| {
-        let file = dir.path().join(name);
-        std::fs::write(&file, text).unwrap();
-        let (code, _, err) = chronik(&["config", "check", file.to_str().unwrap()], &[]);
-        assert_eq!(code, Some(2), "{err}");
-        err
-    };
-    let listens = "listeners=PLAINTEXT://:9092\n";
-    for (name, text) in [
-        ("server.properties", "num.partitions=3\n"),
-        ("broker.conf", listens),
+fn what_would_silently_mean_something_else_is_refused_with_the_cause() {
+    for (text, cause) in [
+        ("num.io.threads = 8", "all work shares one thread pool"),
+        ("chronik.log.level = 'loud'", "the levels are"),
+        ("log.dirs = ['a', 'b']", "one data directory"),
+        ("log.dir = 'a, b'", "one data directory"),
+        ("log.dirs = '$HOME/data'", "not expanded"),
+        ("log.dirs = '~kafka/data'", "not expanded"),
+        ("listeners = 'CONTROLLER://:9093'", "no listener remains"),
+        (
+            "listeners = 'OUT://:9092'\nlistener.security.protocol.map = 'OUT:SASL_SSL'",
+            "TLS and SASL are not supported",
+        ),
     ] {
-        let said = check(name, text);
-        assert!(said.contains("this is a Kafka properties file"), "{said}");
-        assert!(said.contains("`chronik config import "), "{said}");
+        let (code, said) = check("chronik.toml", text, &[]);
+        assert_eq!(code, Some(2), "{text}: {said}");
+        assert!(said.contains(cause), "{text}: {said}");
     }
-    let said = check(
-        "chronik.toml",
-        "log.retention.hours = 5\nnum.io.threads = 8\n",
+}
+
+#[test]
+fn a_tilde_is_the_home_directory_and_a_controller_listener_serves_no_clients() {
+    let text = "log.dirs = '~/data,'\nlisteners = 'PLAINTEXT://h:9092,controller://h:9093'";
+    let (code, said) = check("chronik.toml", text, &[("HOME", "/home/ada")]);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("its data in /home/ada/data.\n"), "{said}");
+    assert_eq!(said.matches("Client listener").count(), 1, "{said}");
+    assert!(said.contains("h:9093 skipped"), "{said}");
+}
+
+#[test]
+fn a_data_directory_that_exists_under_a_literal_name_stays_in_use() {
+    let dir = data_dir();
+    let literal = dir.path().join("a,b");
+    std::fs::create_dir(&literal).unwrap();
+    std::fs::write(literal.join("meta.properties"), "").unwrap();
+    let (code, said) = check("chronik.toml", &format!("log.dirs = {literal:?}"), &[]);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(
+        said.contains("a,b.\n") && said.contains("literally"),
+        "{said}"
     );
-    assert!(said.contains("use log.retention.ms"), "{said}");
-    assert!(said.contains("all work shares one thread pool"), "{said}");
+}
+
+#[test]
+fn units_aliases_and_fractions_reach_the_node_in_their_plain_form() {
+    let dir = data_dir();
+    let file = dir.path().join("chronik.toml");
+    let text = "\u{feff}log.retention.hours = 1\nlog.retention.minutes = 2\nlog.roll.ms = '1d'\n\
+        log.segment.bytes = '16MiB'\nlog.cleaner.min.cleanable.ratio = 0.3\ndelete.topic.enable = 'False'\n";
+    std::fs::write(&file, text).unwrap();
+    let node = Node::start_with(
+        &dir.path().join("data"),
+        &["--config", file.to_str().unwrap()],
+    );
+    for (name, value) in [
+        ("log.retention.ms", "120000"),
+        ("log.roll.ms", "86400000"),
+        ("log.segment.bytes", "16777216"),
+        ("log.cleaner.min.cleanable.ratio", "0.3"),
+        ("delete.topic.enable", "false"),
+    ] {
+        assert_eq!(value_of(&node, "1", name), value);
+    }
+}
+
+#[test]
+fn a_kafka_file_is_read_directly_and_means_the_same_as_its_import() {
+    let text = "\u{feff}node.id=5\rprocess.roles=broker,controller\rnum.io.threads=8\r\
+        listeners=PLAINTEXT://:9092,CTRL://:9093\rcontroller.listener.names=CTRL\r\
+        controller.quorum.bootstrap.servers=localhost:9093\rlog.dir=/data\r";
+    let dir = data_dir();
+    let file = dir.path().join("server.properties");
+    std::fs::write(&file, text).unwrap();
+    let (code, toml, err) = chronik(&["config", "import", file.to_str().unwrap()], &[]);
+    assert_eq!(code, Some(0), "{err}");
+    let summary =
+        "Node 5 stores its data in /data.\nClient listener: [::]:9092.\nIt runs as a single";
+    for (name, text) in [
+        ("server.properties", text),
+        ("broker.conf", text),
+        ("a.toml", &toml),
+    ] {
+        let (code, said) = check(name, text, &[]);
+        assert_eq!(code, Some(0), "{name}: {said}");
+        assert!(said.contains(summary), "{name}: {said}");
+        assert_eq!(said.contains("no effect: num.io.threads"), name != "a.toml");
+    }
+}
+
+#[test]
+fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
+    let dir = data_dir();
+    let mut launcher = Launcher::new(BINARY, dir.path());
+    launcher.envs([
+        ("KAFKA_NODE_ID", "3"),
+        ("KAFKA_PROCESS_ROLES", "broker,controller"),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS", "3@localhost:9093"),
+        ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+        (
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP",
+            "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        ),
+        ("KAFKA_LOG_RETENTION_HOURS", "1"),
+        ("KAFKA_NUM_PARTITIONS", "2"),
+        ("CHRONIK_NUM_PARTITIONS", "4"),
+        ("KAFKA_HEAP_OPTS", "-Xmx1G"),
+        ("KAFKA_TRANSACTION_STATE_LOG_MIN_ISR", "1"),
+        ("CHRONIK_SERVICE_HOST", "127.0.0.1"),
+        ("CHRONIK_PORT", "tcp://127.0.0.1:9092"),
+        ("CHRONIK_NODEID", "9"),
+    ]);
+    let binary = OsStr::from_bytes(b"\xff");
+    launcher.envs([(OsStr::new("OTHER"), binary), (binary, binary)]);
+    let mut node = Node(launcher.spawn().unwrap());
+    node.wait_for_line("did you mean CHRONIK_NODE_ID?");
+    node.wait_for_line("no effect: KAFKA_HEAP_OPTS, KAFKA_TRANSACTION_STATE_LOG_MIN_ISR");
+    node.until_ready();
+    assert_eq!(value_of(&node, "3", "log.retention.ms"), "3600000");
+    assert_eq!(value_of(&node, "3", "num.partitions"), "4");
+
+    let advertised = ("KAFKA_ADVERTISED_LISTENERS", "HOST://localhost:19092");
+    let (_, said) = check("empty.toml", "", &[advertised]);
+    assert!(
+        said.contains("[::]:19092, advertised as localhost:19092"),
+        "{said}"
+    );
 }
 
 #[test]

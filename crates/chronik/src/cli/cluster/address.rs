@@ -4,8 +4,6 @@
 //! that was meant. `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, and that before a node's file.
 //! Absent: ports that the system chose, which only the node's log tells.
 
-use std::path::Path;
-
 use chronik_io::ExitCode;
 use chronik_server::settings::{Endpoint, NodeConfig};
 use clap::{Arg, ArgMatches};
@@ -52,7 +50,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
         let text = format!("{why}; or pass --bootstrap HOST:PORT");
         Failure::new(ExitCode::Usage, text)
     };
-    let config = given::read_without_secret(Path::new(file));
+    let config = given::read_without_secret(file);
     let told = told(&config.map_err(|failure| or_else(&failure.message))?);
     match told.is_empty() {
         true => Err(or_else(&format!(

@@ -2,34 +2,55 @@
 //!
 //! Prints TOML on standard output, and on standard error one line for every setting that is left
 //! out or changed on the way. A listener that Kafka secures is among them: here it would be open to
-//! everybody. Absent: anything of a cluster's own, which `chronik config set` keeps.
+//! everybody. The result is validated as `chronik start` does it; after a failure nothing is printed.
+//! Absent: anything of a cluster's own, which `chronik config set` keeps.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{
-    Endpoint, Kind, RENAMED, Setting, broker_setting_effect, is_kept_by_cluster,
-};
+use chronik_server::settings::{Kind, Setting, Source, broker_setting_effect, is_kept_by_cluster};
 use clap::{Arg, ArgMatches, Command};
 
+use super::super::given::kafka::{self, Purpose, Translation};
+use super::super::given::{self, Given, file, properties};
 use super::super::output::Output;
 use super::super::{Failure, Outcome};
 
+/// What a cluster needs and Kafka's file may not say.
+const FLAGS: [&str; 4] = [
+    "chronik.voters",
+    "chronik.join",
+    "chronik.internal.listener",
+    "chronik.cluster.secret.file",
+];
+
 pub(super) fn command() -> Command {
-    Command::new("import")
+    let command = Command::new("import")
         .about("Convert a Kafka server.properties file to a TOML configuration file")
-        .after_help("Prints the TOML to standard output, and every skipped or renamed setting to standard error.\n\
+        .after_help("Prints the TOML to standard output, and every skipped or renamed setting to standard error. \
+             Fails with exit code 2 if the result would not start, or would lose the node's cluster; the flags add what Kafka's file lacks.\n\
              Example: chronik config import server.properties > chronik.toml")
-        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
+        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"));
+    given::with_flags(command, FLAGS.into_iter().filter_map(Setting::by_name))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let path: &String = args.get_one("FILE").expect("clap requires the file");
     let usage = |text: String| Failure::new(ExitCode::Usage, text);
-    let bytes =
-        std::fs::read(path).map_err(|error| usage(format!("cannot read {path}: {error}")))?;
-    let given = properties(&String::from_utf8_lossy(&bytes));
-    let Imported { toml, remarks } = import(given);
+    let text = file::read_text(Path::new(path)).map_err(usage)?;
+    let imported = import(
+        &text,
+        given::from_flags(args),
+        given::secret_from_environment(),
+    );
+    let Imported { toml, mut remarks } =
+        imported.map_err(|why| usage(format!("cannot import {path}: {why}")))?;
+    if !toml.contains("\"listeners\" = ") {
+        remarks.push(
+            "listeners: not set; unlike Kafka, the default listens on loopback only".to_owned(),
+        );
+    }
     for remark in remarks {
         eprintln!("{remark}");
     }
@@ -39,233 +60,98 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 }
 
 /// What becomes of a file.
+#[derive(Debug)]
 struct Imported {
     toml: String,
     /// One line for each setting that is not in the file as it was.
     remarks: Vec<String>,
 }
 
-fn import(mut given: BTreeMap<String, String>) -> Imported {
+/// `flags` become part of the file. `secret` does not, and only counts for the validation.
+fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     let mut remarks = Vec::new();
-    for (name, ours, factor) in RENAMED {
-        let Some(value) = given.remove(name) else {
+    let given = properties::parse(text).into_iter();
+    let given = given.map(|(name, value)| (name, value, Source::File));
+    let translation = Translation {
+        given: given.chain(flags).collect(),
+        purpose: Purpose::Import,
+        is_properties: true,
+        remarks: &mut remarks,
+    };
+    let mut translated = translation.run()?;
+    translated.sort_by(|a, b| (&a.0, a.2).cmp(&(&b.0, b.2)));
+    let mut lines = BTreeMap::new();
+    let mut kept = Vec::new();
+    for (name, value, source) in translated {
+        let Some(setting) = Setting::by_name(&name) else {
+            remarks.push(format!("{name}: skipped, {}", why_skipped(&name, &value)));
             continue;
         };
-        let number = value.parse::<i64>().ok();
-        // Kafka's own order: milliseconds before minutes before hours.
-        match number.and_then(|number| {
-            number
-                .max(-1)
-                .checked_mul(if number < 0 { 1 } else { factor })
-        }) {
-            Some(_) if given.contains_key(ours) => {
-                remarks.push(format!("{name}: skipped, {ours} takes precedence"));
-            }
-            Some(number) => {
-                remarks.push(format!("{name}: converted to {ours}"));
-                given.insert(ours.to_owned(), number.to_string());
-            }
-            None => remarks.push(format!("{name}: skipped, {value:?} is not a number")),
-        }
-    }
-    if let Some(dir) = given.remove("log.dir") {
-        given.entry("log.dirs".to_owned()).or_insert(dir);
-    }
-    let quorum = given.get("controller.quorum.voters");
-    if let Some(voters) = quorum.filter(|voters| voters.contains(',')).cloned() {
-        remarks.push("controller.quorum.voters: converted to chronik.voters".to_owned());
-        given.remove("controller.quorum.voters");
-        given.insert("chronik.voters".to_owned(), voters);
-    }
-    let names = ListenerNames::of(&given);
-    for name in ["listeners", "advertised.listeners"] {
-        if let Some(listeners) = given.remove(name) {
-            let open = names.open_to_clients(name, &listeners, &mut remarks);
-            if !open.is_empty() {
-                given.insert(name.to_owned(), open);
-            } else if name == "listeners" {
-                let remark = "listeners: no listener remains; the default listens on loopback only";
-                remarks.push(remark.to_owned());
-            }
-        }
-    }
-    let mut toml = String::new();
-    for (name, value) in &given {
-        match setting(name, value) {
-            Ok(Written { value, remark }) => {
-                toml += &format!("{name:?} = {value}\n");
-                remarks.extend(remark.map(|remark| format!("{name}: {remark}")));
-            }
-            Err(why) => remarks.push(format!("{name}: skipped, {why}")),
-        }
-    }
-    Imported { toml, remarks }
-}
-
-/// A value as TOML.
-struct Written {
-    value: String,
-    remark: Option<&'static str>,
-}
-
-fn setting(name: &str, value: &str) -> Result<Written, String> {
-    let Some(setting) = Setting::by_name(name) else {
-        if is_kept_by_cluster(name) {
-            return Err(format!(
-                "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}={value}`"
-            ));
-        }
-        let effect = broker_setting_effect(name);
-        return Err(effect
-            .unwrap_or("not a broker setting of Kafka 4.3")
-            .to_owned());
-    };
-    let mut remark = None;
-    let value = match name {
-        "log.dirs" if value.contains(',') => {
-            remark = Some("multiple log directories (JBOD) are not supported; using the first");
-            value
-                .split(',')
-                .next()
-                .unwrap_or_default()
-                .trim()
-                .to_owned()
-        }
-        "min.insync.replicas" => {
-            remark = Some(
-                "only initialises the cluster-wide value if that is unset; change it later with `chronik config set --cluster`",
+        let value = adapt(&name, value, &mut remarks)?;
+        // The validation below reports every invalid value.
+        if let Ok(plain) = setting.normalize(&value) {
+            lines.insert(
+                setting.name,
+                format!("{name:?} = {}\n", to_toml(setting, plain)),
             );
-            value.to_owned()
         }
-        _ => value.to_owned(),
-    };
-    setting.check(&value)?;
-    let is_bare = matches!(
-        setting.kind,
-        Kind::Int(..) | Kind::Optional(..) | Kind::Bool
-    );
-    let value = if is_bare && !value.is_empty() {
-        value
-    } else {
-        toml::Value::String(value).to_string()
-    };
-    Ok(Written { value, remark })
-}
-
-/// What a file says of its listeners by their names.
-struct ListenerNames {
-    /// Those of controllers.
-    controllers: Vec<String>,
-    /// The security protocol of a name, both in capitals.
-    protocols: BTreeMap<String, String>,
-}
-
-impl ListenerNames {
-    fn of(given: &BTreeMap<String, String>) -> Self {
-        let items = |name: &str| {
-            let list = given.get(name).cloned().unwrap_or_default();
-            let items = list.split(',').map(|item| item.trim().to_owned());
-            items.collect::<Vec<_>>()
-        };
-        let pairs = items("listener.security.protocol.map").into_iter();
-        let pairs = pairs.filter_map(|pair| {
-            let (name, protocol) = pair.split_once(':')?;
-            let in_capitals = |text: &str| text.trim().to_ascii_uppercase();
-            Some((in_capitals(name), in_capitals(protocol)))
-        });
-        Self {
-            protocols: pairs.collect(),
-            controllers: items("controller.listener.names"),
-        }
+        kept.push((name, value, source));
     }
+    if !lines
+        .keys()
+        .any(|name| name.starts_with("chronik.cluster.secret"))
+    {
+        kept.extend(secret);
+    }
+    let config = given::resolve(kept)?;
+    crate::logging::directives(config.text("chronik.log.level"))?;
+    let toml = lines.into_values().collect();
+    Ok(Imported { toml, remarks })
+}
 
-    /// The listeners of a setting that clients may use here, with a remark on each of the others.
-    fn open_to_clients(&self, setting: &str, value: &str, remarks: &mut Vec<String>) -> String {
-        let mut open = Vec::new();
-        let listeners = value.split(',').map(str::trim);
-        for listener in listeners.filter(|listener| !listener.is_empty()) {
-            match self.refusal(listener) {
-                None => open.push(listener),
-                Some(why) => remarks.push(format!("{setting}: {listener} skipped, {why}")),
+fn why_skipped(name: &str, value: &str) -> String {
+    if is_kept_by_cluster(name) {
+        return format!(
+            "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}={value}`"
+        );
+    }
+    let effect = broker_setting_effect(name).map(str::to_owned);
+    let why = effect.or_else(|| kafka::warning(name));
+    why.unwrap_or_else(|| "not a broker setting of Kafka 4.3".to_owned())
+}
+
+/// The value for a setting whose meaning differs from Kafka's, with a remark.
+fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String, String> {
+    if value.contains("${") && name != "chronik.cluster.secret" {
+        return Err(format!(
+            "{name}: {value:?}: variables and config providers are not supported"
+        ));
+    }
+    match name {
+        "log.dirs" => {
+            let mut directories = kafka::items(&value);
+            let first = directories.next().ok_or("log.dirs: must name a directory")?;
+            if directories.next().is_some() {
+                let remark = "multiple log directories (JBOD) are not supported; using the first";
+                remarks.push(format!("{name}: {remark}"));
             }
+            return Ok(first.to_owned());
         }
-        open.join(",")
+        "min.insync.replicas" => remarks.push(format!(
+            "{name}: only initialises the cluster-wide value if that is unset; change it later with `chronik config set --cluster`"
+        )),
+        _ => {}
     }
-
-    /// Why a listener cannot be one here.
-    fn refusal(&self, listener: &str) -> Option<String> {
-        // What has no name is judged as an address.
-        let (name, _) = listener.split_once("://")?;
-        if self.controllers.iter().any(|other| other == name) {
-            return Some("it is a controller listener".to_owned());
-        }
-        let name = name.to_ascii_uppercase();
-        match self.protocols.get(&name).unwrap_or(&name).as_str() {
-            Endpoint::DEFAULT_NAME => None,
-            protocol if Endpoint::SECURED_NAMES.contains(&protocol) => Some(format!(
-                "it uses {protocol}; TLS and SASL are not supported, so it would be unprotected"
-            )),
-            _ => Some(
-                "listener.security.protocol.map has no known security protocol for it".to_owned(),
-            ),
-        }
-    }
+    Ok(value)
 }
 
-/// A file of Java properties: comments, `=`, `:` or white space after the name, lines that end in
-/// a backslash, and escapes. The last value of a name counts.
-fn properties(text: &str) -> BTreeMap<String, String> {
-    let mut given = BTreeMap::new();
-    let mut lines = text.lines();
-    while let Some(line) = lines.next() {
-        let line = line.trim_start();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let mut logical = line.to_owned();
-        while logical.ends_with('\\') && !logical.ends_with("\\\\") {
-            logical.pop();
-            match lines.next() {
-                Some(more) => logical += more.trim_start(),
-                None => break,
-            }
-        }
-        let end = logical
-            .find(|c: char| matches!(c, '=' | ':') || c.is_whitespace())
-            .unwrap_or(logical.len());
-        let (name, rest) = logical.split_at(end);
-        let rest = rest.trim_start();
-        let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-        given.insert(name.to_owned(), unescape(rest.trim()));
+fn to_toml(setting: &Setting, plain: String) -> String {
+    match (setting.kind, plain.parse::<i64>()) {
+        (Kind::Bool, _) => plain,
+        // TOML has no leading zeros.
+        (Kind::Int(..) | Kind::Optional(..), Ok(number)) => number.to_string(),
+        _ => toml::Value::String(plain).to_string(),
     }
-    given
-}
-
-fn unescape(text: &str) -> String {
-    let mut plain = String::new();
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (c, c == '\\') {
-            (c, false) => plain.push(c),
-            (_, true) => match chars.next() {
-                Some('n') => plain.push('\n'),
-                Some('t') => plain.push('\t'),
-                Some('r') => plain.push('\r'),
-                Some('u') => {
-                    let digits: String = chars.by_ref().take(4).collect();
-                    let number = u32::from_str_radix(&digits, 16).ok();
-                    plain.push(
-                        number
-                            .and_then(char::from_u32)
-                            .unwrap_or(char::REPLACEMENT_CHARACTER),
-                    );
-                }
-                Some(other) => plain.push(other),
-                None => {}
-            },
-        }
-    }
-    plain
 }
 
 #[cfg(test)]
@@ -274,38 +160,97 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn properties_are_read_as_java_reads_them() {
-        let text =
-            "# c\n! c\n\na=1\n b : two words \nc three\nd=x,\\\n  y\ne=\\u0041\\=b\nf\na=2\n";
-        let read: Vec<_> = properties(text).into_iter().collect();
-        let expected = [
-            ("a", "2"),
-            ("b", "two words"),
-            ("c", "three"),
-            ("d", "x,y"),
-            ("e", "A=b"),
-            ("f", ""),
-        ];
-        assert_eq!(
-            read,
-            expected.map(|(name, value)| (name.to_owned(), value.to_owned()))
-        );
+    const COMBINED: &str = "process.roles=broker,controller\nnode.id=2\n\
+        listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n";
+    const VOTERS: &str = "1@a:9093,2@b:9093,3@c:9093";
+
+    fn with_flags(text: &str, flags: &[(&str, &str)]) -> Result<Imported, String> {
+        let flags = flags.iter();
+        let flags = flags.map(|(n, v)| ((*n).to_owned(), (*v).to_owned(), Source::Flag));
+        import(text, flags.collect(), Vec::new())
+    }
+
+    fn imported(text: &str) -> (String, String) {
+        let Imported { toml, remarks } = with_flags(text, &[]).unwrap();
+        (toml, remarks.join("\n"))
+    }
+
+    fn refused(text: &str) -> String {
+        with_flags(text, &[]).unwrap_err()
     }
 
     #[test]
     fn several_voters_stay_one_cluster() {
-        let voters = "1@a:9093,2@b:9093,3@c:9093";
-        let text = format!("node.id=2\ncontroller.quorum.voters={voters}");
-        let Imported { toml, remarks } = import(properties(&text));
+        let secret = ("chronik.cluster.secret.file", "/etc/secret");
+        let fixed = format!("{COMBINED}controller.quorum.voters={VOTERS}");
+        assert!(refused(&fixed).contains("--cluster-secret-file"));
+        let toml = with_flags(&fixed, &[secret]).unwrap().toml;
         let read: toml::Table = toml.parse().unwrap();
-        assert_eq!(read["chronik.voters"].as_str(), Some(voters));
-        assert_eq!(remarks.len(), 1);
+        assert_eq!(read["chronik.voters"].as_str(), Some(VOTERS));
+        assert_eq!(read["chronik.cluster.secret.file"].as_str(), Some(secret.1));
+
+        let dynamic = format!("{COMBINED}controller.quorum.bootstrap.servers=a:9093,b:9093,c:9093");
+        assert!(refused(&dynamic).contains("--voters"));
+        let named = with_flags(&dynamic, &[secret, ("chronik.voters", VOTERS)]);
+        assert_eq!(named.unwrap().toml, toml);
+
+        let forwarded = fixed.replace("CONTROLLER://:9093", "CONTROLLER://:19093");
+        let toml = with_flags(&forwarded, &[secret]).unwrap().toml;
+        assert!(
+            toml.contains(r#""chronik.internal.listener" = "[::]:19093""#),
+            "{toml}"
+        );
     }
 
-    fn imported(text: &str) -> (String, String) {
-        let Imported { toml, remarks } = import(properties(text));
-        (toml, remarks.join("\n"))
+    #[test]
+    fn a_node_is_a_cluster_of_its_own_only_if_it_was_one_in_kafka() {
+        for quorum in ["voters=2@b:9093", "bootstrap.servers=localhost:9093"] {
+            let (toml, _) = imported(&format!("{COMBINED}controller.quorum.{quorum}"));
+            assert_eq!(
+                toml,
+                "\"listeners\" = \"PLAINTEXT://:9092\"\n\"node.id\" = 2\n"
+            );
+        }
+        for (more, cause) in [
+            ("controller.quorum.voters=1@a:9093", "node 2 is not among"),
+            (
+                "controller.quorum.bootstrap.servers=a:9093",
+                "other controllers",
+            ),
+            (
+                "controller.quorum.bootstrap.servers=localhost:9094",
+                "other controllers",
+            ),
+            ("process.roles=broker", "separate controllers"),
+            ("process.roles=controller", "only a controller"),
+            (
+                "zookeeper.connect=z:2181\ndefault.replication.factor=3",
+                "ZooKeeper",
+            ),
+        ] {
+            let error = refused(&format!("{COMBINED}{more}"));
+            assert!(error.contains(cause), "{more}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_converted_or_fails_the_import_and_is_never_dropped() {
+        let (toml, _) =
+            imported("delete.topic.enable=FALSE\nnum.partitions=03\nlog.retention.hours=-2");
+        expect![[r#"
+            "delete.topic.enable" = false
+            "log.retention.ms" = -1
+            "num.partitions" = 3
+        "#]]
+        .assert_eq(&toml);
+        for name in [
+            "message.max.bytes",
+            "log.retention.hours",
+            "delete.topic.enable",
+        ] {
+            assert!(refused(&format!("{name}=some")).starts_with(name));
+        }
+        assert!(refused("log.dirs=${env:DATA}").contains("config providers"));
     }
 
     #[test]
@@ -323,13 +268,11 @@ mod tests {
             listeners: SASL_SSL://:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected
             listeners: office://:9094 skipped, it uses SASL_PLAINTEXT; TLS and SASL are not supported, so it would be unprotected
             listeners: HALL://:9096 skipped, listener.security.protocol.map has no known security protocol for it
-            advertised.listeners: SASL_SSL://k:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected
-            listener.security.protocol.map: skipped, TLS is not supported yet"#]].assert_eq(&remarks);
+            advertised.listeners: SASL_SSL://k:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected"#]].assert_eq(&remarks);
         // The name alone says little: this one is secured.
-        let (toml, remarks) =
-            imported("listeners=PLAINTEXT://:9092\nlistener.security.protocol.map=PLAINTEXT:SSL\n");
-        assert_eq!(toml, "");
-        assert!(remarks.contains("no listener remains"), "{remarks}");
+        let error =
+            refused("listeners=PLAINTEXT://:9092\nlistener.security.protocol.map=PLAINTEXT:SSL\n");
+        assert!(error.contains("no listener remains"), "{error}");
     }
 
     #[test]
@@ -355,12 +298,12 @@ mod tests {
         );
         assert_eq!(toml, "");
         expect![[r#"
+            zookeeper.connect: skipped, the other brokers are known only to ZooKeeper; without --voters or --join this node is a single-node cluster
             allow.everyone.if.no.acl.found: skipped, authorization is not supported yet, so any client that can connect has full access
             listener.name.office.plain.sasl.jaas.config: skipped, SASL is not supported yet
             metrics.jmx.exclude: skipped, metrics are served in Prometheus format at /metrics
             rsm.config.dir: skipped, tiered storage is not supported
-            super.users: skipped, authorization is not supported yet, so any client that can connect has full access
-            zookeeper.connect: skipped, not a broker setting of Kafka 4.3"#]]
+            super.users: skipped, authorization is not supported yet, so any client that can connect has full access"#]]
         .assert_eq(&remarks);
     }
 
@@ -377,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_brokers_file_becomes_settings_and_a_line_for_each_that_is_left_out() {
-        let Imported { toml, remarks } = import(properties(include_str!("server.properties")));
+        let (toml, remarks) = imported(include_str!("server.properties"));
         expect![[r#"
             "advertised.listeners" = "PLAINTEXT://kafka-7.example.com:9092"
             "auto.create.topics.enable" = false
@@ -398,16 +341,12 @@ mod tests {
         expect![[r#"
             log.retention.hours: converted to log.retention.ms
             listeners: CONTROLLER://:9093 skipped, it is a controller listener
+            controller.quorum.bootstrap.servers: skipped, this node is the only controller
             com.example.reporter.host: skipped, not a broker setting of Kafka 4.3
-            controller.listener.names: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`
-            controller.quorum.bootstrap.servers: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`
-            listener.security.protocol.map: skipped, TLS is not supported yet
             log.dirs: multiple log directories (JBOD) are not supported; using the first
-            message.max.bytes: skipped, must be an integer from 0 to 2147483647
             metric.reporters: skipped, metrics are served in Prometheus format at /metrics
             num.io.threads: skipped, all work shares one thread pool with a thread per CPU core
-            num.network.threads: skipped, all work shares one thread pool with a thread per CPU core
-            process.roles: skipped, every node is both broker and controller; form a cluster with `chronik start --voters`"#]].assert_eq(&remarks.join("\n"));
+            num.network.threads: skipped, all work shares one thread pool with a thread per CPU core"#]].assert_eq(&remarks);
         let read: toml::Table = toml.parse().unwrap();
         assert_eq!(read["num.partitions"].as_integer(), Some(3));
     }

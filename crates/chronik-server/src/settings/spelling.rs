@@ -1,0 +1,177 @@
+//! The spellings of a value that people use: units, any case, and spaces.
+//!
+//! A node stores and reports only the plain form, which Kafka's tools can parse.
+//! Absent: `K`, `M` and `G` alone, which are powers of 1024 to Java and of 1000 to Kubernetes.
+
+use super::{Kind, Setting};
+
+/// The units of one quantity.
+struct Units {
+    /// The names of a unit in lower case, and its size in milliseconds or bytes.
+    sizes: &'static [(&'static [&'static str], u128)],
+    help: &'static str,
+}
+
+const TIME: Units = Units {
+    sizes: &[
+        (&["ms"], 1),
+        (&["s", "sec", "second", "seconds"], 1000),
+        (&["m", "min", "minute", "minutes"], 60_000),
+        (&["h", "hour", "hours"], 3_600_000),
+        (&["d", "day", "days"], 86_400_000),
+        (&["w", "week", "weeks"], 604_800_000),
+    ],
+    help: "ms, s, m, h, d or w",
+};
+
+const SIZE: Units = Units {
+    sizes: &[
+        (&["b"], 1),
+        (&["kib", "ki"], 1 << 10),
+        (&["mib", "mi"], 1 << 20),
+        (&["gib", "gi"], 1 << 30),
+        (&["tib", "ti"], 1 << 40),
+        (&["kb"], 1000),
+        (&["mb"], 1_000_000),
+        (&["gb"], 1_000_000_000),
+        (&["tb"], 1_000_000_000_000),
+    ],
+    help: "B, KiB, MiB, GiB, TiB, or KB, MB, GB, TB for powers of 1000",
+};
+
+impl Setting {
+    /// The plain form of a value, or why it is not valid.
+    pub fn normalize(&self, text: &str) -> Result<String, String> {
+        let plain = match self.kind {
+            Kind::Text | Kind::Path | Kind::Secret | Kind::Endpoints | Kind::Voters => {
+                text.to_owned()
+            }
+            Kind::Bool | Kind::Ratio => text.trim().to_ascii_lowercase(),
+            Kind::Int(..) | Kind::Optional(..) if self.name.ends_with(".per.second") => {
+                whole_rate(without_unit(self.name, text)?)
+            }
+            Kind::Int(..) | Kind::Optional(..) => without_unit(self.name, text)?,
+            Kind::Choice(words) => {
+                let text = text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+                let word = words.iter().find(|word| word.eq_ignore_ascii_case(&text));
+                word.map_or(text, |word| (*word).to_owned())
+            }
+        };
+        self.kind.check(&plain)?;
+        Ok(plain)
+    }
+}
+
+/// Converts a value such as `7d` or `1.5GiB` to the unit in the setting's name. Any other value is only
+/// trimmed.
+pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.');
+    let digits = digits.filter(|digits| *digits > 0 && text.parse::<f64>().is_err());
+    let Some(((units, base), digits)) = units_of(name).zip(digits) else {
+        return Ok(text.to_owned());
+    };
+    let (number, unit) = text.split_at(digits);
+    let unit = unit.trim_start();
+    let per_second = unit.strip_suffix("/s");
+    let unit = per_second
+        .filter(|_| name.ends_with(".per.second"))
+        .unwrap_or(unit);
+    let lower = unit.to_ascii_lowercase();
+    let mut sizes = units.sizes.iter();
+    let found = sizes.find(|(names, _)| names.contains(&lower.as_str()));
+    // `M` may mean months.
+    let Some((_, size)) = found.filter(|_| unit != "M") else {
+        return Err(format!("unknown unit {unit:?}; use {}", units.help));
+    };
+    scale(number, *size, base)
+        .map(|number| number.to_string())
+        .ok_or_else(|| "is too large, or not a whole number in the setting's own unit".to_owned())
+}
+
+/// The units that a setting accepts, and the size of its own.
+fn units_of(name: &str) -> Option<(&'static Units, u128)> {
+    match name.rsplit('.').next()? {
+        "ms" => Some((&TIME, 1)),
+        "seconds" => Some((&TIME, 1000)),
+        "minutes" => Some((&TIME, 60_000)),
+        "hours" => Some((&TIME, 3_600_000)),
+        _ if name.contains(".bytes") || name.ends_with(".buffer.size") => Some((&SIZE, 1)),
+        _ => None,
+    }
+}
+
+/// `number * size / base` for a decimal number, if that is exact.
+fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let shift = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let (dividend, divisor) = (digits.checked_mul(size)?, shift.checked_mul(base)?);
+    dividend.is_multiple_of(divisor).then(|| dividend / divisor)
+}
+
+/// Kafka's rates are doubles, and its "unlimited" is 1.7976931348623157E308.
+fn whole_rate(text: String) -> String {
+    match text.parse::<f64>() {
+        Ok(rate) if rate > 0.0 && text.parse::<i64>().is_err() => {
+            let whole = format!("{:.0}", rate.ceil()).parse::<i64>();
+            whole.unwrap_or(i64::MAX).to_string()
+        }
+        _ => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn normalize(name: &str, text: &str) -> Result<String, String> {
+        Setting::by_name(name).unwrap().normalize(text)
+    }
+
+    #[test]
+    fn units_case_and_spaces_give_the_plain_form() {
+        let rate = "log.cleaner.io.max.bytes.per.second";
+        for (name, text, plain) in [
+            ("log.retention.ms", "7d", "604800000"),
+            ("log.retention.ms", " 1.5 Hours ", "5400000"),
+            ("log.retention.ms", "-1", "-1"),
+            ("offsets.retention.minutes", "2w", "20160"),
+            ("leader.imbalance.check.interval.seconds", "5m", "300"),
+            ("log.segment.bytes", "1GiB", "1073741824"),
+            ("log.retention.bytes", "2gb", "2000000000"),
+            ("log.cleaner.dedupe.buffer.size", "0.5Mi", "524288"),
+            (rate, "1MiB/s", "1048576"),
+            (rate, "1.7976931348623157E308", "9223372036854775807"),
+            ("delete.topic.enable", "FALSE ", "false"),
+            ("log.cleanup.policy", "Compact, delete", "compact,delete"),
+            (
+                "log.message.timestamp.type",
+                "logappendtime",
+                "LogAppendTime",
+            ),
+        ] {
+            assert_eq!(normalize(name, text).as_deref(), Ok(plain), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_unit_that_is_ambiguous_or_does_not_fit_is_refused() {
+        for (name, text, cause) in [
+            ("log.retention.ms", "1GiB", "unknown unit"),
+            ("log.retention.ms", "1M", "unknown unit"),
+            ("log.segment.bytes", "1G", "unknown unit"),
+            ("log.segment.bytes", "2GiB", "must be an integer from"),
+            (
+                "log.retention.ms",
+                "99999999999999w",
+                "must be an integer from",
+            ),
+            ("offsets.retention.minutes", "90s", "not a whole number"),
+            ("num.partitions", "3d", "must be an integer from"),
+        ] {
+            let error = normalize(name, text).unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Settings in `CHRONIK_*` variables, and in the `KAFKA_*` variables of Kafka's container image.
+//!
+//! A variable that names no setting never stops a node: Kubernetes injects some for every Service.
+//! Warnings name variables and never repeat their values.
+
+use std::ffi::OsString;
+
+use chronik_server::settings::{SETTINGS, Source, broker_setting_effect, nearest};
+
+use super::{Given, kafka};
+
+/// Variables that are not settings of a node, without their prefix.
+const OTHERS: [&str; 2] = ["CONFIG", "BOOTSTRAP"];
+
+/// The settings among these variables.
+pub(super) fn read(
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    warnings: &mut Vec<String>,
+) -> Result<Given, String> {
+    let mut variables: Vec<_> = variables.into_iter().collect();
+    variables.sort();
+    let (mut given, mut unused) = (Vec::new(), Vec::new());
+    for (variable, value) in variables {
+        let Some(variable) = variable.to_str().filter(|name| !is_service_link(name)) else {
+            continue;
+        };
+        let (name, source) = if let Some(suffix) = variable.strip_prefix("CHRONIK_") {
+            let Some(name) = kafka::known_names().find(|name| suffix_of(name) == suffix) else {
+                let advice = advice(suffix);
+                warnings.extend(advice.map(|advice| format!("{variable} is ignored: {advice}")));
+                continue;
+            };
+            (name.to_owned(), Source::Environment)
+        } else if let Some(suffix) = variable.strip_prefix("KAFKA_") {
+            let name = kafka_name(suffix);
+            if value.is_empty() || !kafka::known_names().any(|known| known == name) {
+                match kafka::warning(&name) {
+                    Some(warning) => warnings.push(format!("{variable} is ignored: {warning}")),
+                    None => unused.push(variable.to_owned()),
+                }
+                continue;
+            }
+            (name, Source::KafkaEnvironment)
+        } else {
+            continue;
+        };
+        let value = value.into_string();
+        let value = value.map_err(|_| format!("the value of {variable} is not valid UTF-8"))?;
+        given.push((name, value, source));
+    }
+    if !unused.is_empty() {
+        warnings.push(format!(
+            "these variables have no effect: {}",
+            unused.join(", ")
+        ));
+    }
+    Ok(given)
+}
+
+/// Whether Kubernetes or Docker makes variables of this shape. No setting's name has these words.
+fn is_service_link(variable: &str) -> bool {
+    variable.ends_with("_SERVICE_HOST") || variable.split('_').any(|word| word == "PORT")
+}
+
+/// What follows `CHRONIK_` in the variable of a setting.
+fn suffix_of(name: &str) -> String {
+    let name = name.strip_prefix("chronik.").unwrap_or(name);
+    name.replace(['.', '-'], "_").to_uppercase()
+}
+
+/// The setting that Kafka's image makes of what follows `KAFKA_`.
+fn kafka_name(suffix: &str) -> String {
+    if suffix == "LOG4J_ROOT_LOGLEVEL" {
+        return "chronik.log.level".to_owned();
+    }
+    let name = suffix.to_lowercase().replace('_', ".");
+    name.replace("...", "-").replace("..", "_")
+}
+
+/// What to say about an unknown `CHRONIK_*` variable that was probably meant as a setting.
+fn advice(suffix: &str) -> Option<String> {
+    if OTHERS.contains(&suffix) {
+        return None;
+    }
+    let name = kafka_name(suffix);
+    if let Some(effect) = broker_setting_effect(&name).filter(|_| !kafka::is_known(&name)) {
+        return Some(kafka::warning(&name).unwrap_or_else(|| effect.to_owned()));
+    }
+    let written = suffix_of(&name);
+    let mut settings = SETTINGS.iter();
+    let of_flag = settings.find(|s| s.flag.is_some_and(|flag| suffix_of(flag) == written));
+    let known: Vec<_> = kafka::known_names().chain(OTHERS).map(suffix_of).collect();
+    let meant = match of_flag {
+        Some(setting) => suffix_of(setting.name),
+        None => nearest(&written, known.iter().map(String::as_str))?.to_owned(),
+    };
+    Some(format!("did you mean CHRONIK_{meant}?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_setting_is_read_from_its_documented_variable() {
+        for setting in SETTINGS {
+            let variables = [(setting.variable().into(), "x".into())];
+            let given = read(variables, &mut Vec::new()).unwrap();
+            assert_eq!(given[0].0, setting.name);
+        }
+    }
+
+    #[test]
+    fn likely_mistakes_get_a_warning_and_other_variables_none() {
+        let variables = [
+            "CHRONIK_PORT",
+            "CHRONIK_PORT_9092_TCP_ADDR",
+            "CHRONIK_SERVICE_HOST",
+            "CHRONIK_HTTP_SERVICE_PORT_METRICS",
+            "CHRONIK_VERSION",
+            "CHRONIK_BOOTSTRAP",
+            "KAFKA_PORT",
+            "CHRONIK_NODEID",
+            "CHRONIK_DATA_DIR",
+            "CHRONIK_CHRONIK_VOTERS",
+            "CHRONIK_NUM_IO_THREADS",
+            "KAFKA_HEAP_OPTS",
+            "KAFKA_NUM_IO_THREADS",
+        ];
+        let variables = variables.map(|name| (OsString::from(name), OsString::from("1")));
+        let mut warnings = Vec::new();
+        assert_eq!(read(variables, &mut warnings), Ok(Vec::new()));
+        expect_test::expect![[r#"
+            CHRONIK_CHRONIK_VOTERS is ignored: did you mean CHRONIK_VOTERS?
+            CHRONIK_DATA_DIR is ignored: did you mean CHRONIK_LOG_DIRS?
+            CHRONIK_NODEID is ignored: did you mean CHRONIK_NODE_ID?
+            CHRONIK_NUM_IO_THREADS is ignored: all work shares one thread pool with a thread per CPU core
+            these variables have no effect: KAFKA_HEAP_OPTS, KAFKA_NUM_IO_THREADS"#]]
+        .assert_eq(&warnings.join("\n"));
+    }
+}

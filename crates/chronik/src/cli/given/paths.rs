@@ -1,0 +1,67 @@
+//! Paths that no shell has expanded: those in files, in variables and after `--flag=`.
+//!
+//! A data directory that already exists under the literal name stays in use, because a node must not
+//! start empty next to its data.
+
+use std::path::{Path, PathBuf};
+
+use chronik_server::settings::{Kind, SETTINGS};
+
+use super::Given;
+
+/// Replaces the effective value of every path setting with the path that it means.
+pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
+    for setting in SETTINGS.iter().filter(|setting| setting.kind == Kind::Path) {
+        let values = given.iter_mut().filter(|(name, ..)| name == setting.name);
+        let Some((name, value, source)) = values.max_by_key(|(.., source)| *source) else {
+            continue;
+        };
+        let is_data_dir = name.as_str() == "log.dirs";
+        let meant = match is_data_dir {
+            true => only_directory(value).and_then(expand),
+            false => expand(value),
+        };
+        let literal = Path::new(value.as_str());
+        if meant.as_deref().is_ok_and(|meant| meant == literal) {
+            continue;
+        }
+        if is_data_dir && literal.join("meta.properties").exists() {
+            warnings.push(format!(
+                "log.dirs: {value:?} is taken literally, because a data directory of that name exists; move the data to a plain path"
+            ));
+            continue;
+        }
+        let meant = meant.map_err(|why| format!("{name} ({source}): {value:?}: {why}"))?;
+        *value = meant.to_string_lossy().into_owned();
+    }
+    Ok(())
+}
+
+/// The one entry of `log.dirs`, which is a list in Kafka.
+fn only_directory(list: &str) -> Result<&str, String> {
+    let mut directories = super::kafka::items(list);
+    match (directories.next(), directories.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err("must name a directory".to_owned()),
+        _ => Err(
+            "multiple log directories (JBOD) are not supported: a node has one data directory"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Replaces a leading `~` with the home directory.
+pub(super) fn expand(path: &str) -> Result<PathBuf, String> {
+    if path.starts_with('$') || path.contains("${") {
+        return Err("variables in a path are not expanded; write the full path".to_owned());
+    }
+    let Some(rest) = path.strip_prefix('~') else {
+        return Ok(path.into());
+    };
+    if !rest.is_empty() && !rest.starts_with('/') {
+        return Err("~USER is not expanded; write the full path".to_owned());
+    }
+    let home = std::env::home_dir().filter(|home| home.is_absolute() && home.to_str().is_some());
+    let home = home.ok_or("~ needs an absolute UTF-8 path in HOME; write the full path")?;
+    Ok(home.join(rest.trim_start_matches('/')))
+}
