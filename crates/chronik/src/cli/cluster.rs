@@ -11,6 +11,7 @@ mod partitions;
 mod status;
 
 use std::future::Future;
+use std::time::Duration;
 
 use chronik_client::{Client, ClientError, ClientOptions};
 use chronik_io::ExitCode;
@@ -67,6 +68,19 @@ where
 /// Connects to the cluster of `--bootstrap`.
 pub(super) async fn connect(args: &ArgMatches) -> Result<Client, Failure> {
     connect_to(&address::named(args), ClientOptions::default()).await
+}
+
+/// As [`connect`], with a client whose requests and retries end within `limit`.
+pub(super) async fn connect_within(args: &ArgMatches, limit: Duration) -> Result<Client, Failure> {
+    let mut options = ClientOptions {
+        patience: limit,
+        ..ClientOptions::default()
+    };
+    let connection = &mut options.connection;
+    connection.request_timeout = connection.request_timeout.min(limit);
+    // An address that does not respond leaves time for the next.
+    connection.connect_timeout = connection.connect_timeout.min(limit / 2);
+    connect_to(&address::named(args), options).await
 }
 
 async fn connect_to(addresses: &[String], options: ClientOptions) -> Result<Client, Failure> {

@@ -7,22 +7,28 @@
 mod input;
 
 use std::io::{BufRead, BufReader, IsTerminal};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chronik_client::{Acks, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord};
+use chronik_client::{
+    Acks, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
+};
 use chronik_io::{Clock, ExitCode};
 use chronik_protocol::{Codec, RecordHeader};
 use chronik_types::{PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::format::unescape;
 use super::record_json::Given;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster};
 use input::{Input, LineFormat, Piece, Place};
+
+/// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
+const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// Added to `--timeout`, so that the client can report the cause of its own timeout first.
+const GRACE: Duration = Duration::from_millis(250);
 
 pub(super) fn command() -> Command {
     Command::new("produce")
@@ -33,7 +39,9 @@ pub(super) fn command() -> Command {
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
              chronik consume a --from-beginning --json | chronik produce b --json\n\
              JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
-             all fields are optional. Use key_base64 and value_base64 for binary data.\n\
+             all fields are optional. Use key_base64 and value_base64 for binary data. \
+             A key or value that is an object, array, number or boolean is produced as its JSON text. \
+             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another.\n\
              Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
         )
         .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and auto.create.topics.enable is true"))
@@ -43,7 +51,7 @@ pub(super) fn command() -> Command {
                 .value_name("TEXT")
                 .value_parser(|text: &str| unescape(text))
                 .conflicts_with_all(["json", "file"])
-                .help("Separator between key and value in each line; a line without it is an error"),
+                .help("Separator between key and value in each line; a line without it is an error, unless it is blank"),
         )
         .arg(
             Arg::new("key")
@@ -110,7 +118,7 @@ pub(super) fn command() -> Command {
                 .value_name("DURATION")
                 .default_value("30s")
                 .value_parser(parse_duration)
-                .help("Delivery timeout of each record, including retries"),
+                .help("Time limit for connecting, and for the delivery of each record, including retries"),
         )
         .arg(cluster::bootstrap())
 }
@@ -212,45 +220,25 @@ impl Summary {
 }
 
 async fn produce(args: &ArgMatches) -> Outcome {
-    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
-    let common = Common::new(args);
-    let input = input(args);
-    let client = cluster::connect(args).await?;
-    let producer = Producer::new(client, options(args))
-        .await
-        .map_err(cluster::explain)?;
-    let failed = Arc::new(AtomicBool::new(false));
+    let options = options(args);
+    let limit = options.delivery_timeout.max(ATTEMPT_MIN);
+    let connect = async {
+        let client = cluster::connect_within(args, limit).await?;
+        Producer::new(client, options)
+            .await
+            .map_err(cluster::explain)
+    };
+    let producer = timeout(limit + GRACE, connect).await;
+    let producer = producer.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
+    let (failed, mut has_failed) = watch::channel(false);
+    let is_failed = has_failed.clone();
     let (collected, deliveries) = mpsc::unbounded_channel();
-    let collector = tokio::spawn(collect(deliveries, Arc::clone(&failed)));
-    let mut pieces = read(&input);
-    let clock = Clock::real();
-    let mut stopped = None;
-    'reading: while let Some(batch) = pieces.recv().await {
-        for (place, piece) in batch {
-            // What is behind a failure is not written: the order would not be the input's.
-            if failed.load(Ordering::Relaxed) {
-                break 'reading;
-            }
-            let now = clock.wall().as_millis();
-            let sent = match piece.and_then(|piece| input.record(&piece, now)) {
-                Ok(None) => continue,
-                Ok(Some(given)) => {
-                    let (partition, record) = common.apply(given, now);
-                    let sent = producer.send(topic, partition, record).await;
-                    sent.map_err(|error| cluster::words(&error))
-                }
-                Err(reason) => Err(reason),
-            };
-            match sent {
-                // The collector lives until this end is dropped.
-                Ok(delivery) => drop(collected.send((place, delivery))),
-                Err(reason) => {
-                    stopped = Some((place, reason));
-                    break 'reading;
-                }
-            }
-        }
-    }
+    let collector = tokio::spawn(collect(deliveries, limit, failed));
+    let stopped = tokio::select! {
+        // A failure also ends the wait for more input.
+        _ = has_failed.changed() => Ok(()),
+        sent = send_all(args, &producer, limit, &collected, &is_failed) => sent,
+    };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
         Failure::new(
@@ -258,31 +246,113 @@ async fn produce(args: &ArgMatches) -> Outcome {
             format!("cannot collect the delivery results: {error}"),
         )
     })?;
-    if let Some((place, reason)) = stopped {
+    if let Err((place, reason)) = stopped {
         summary.fail(place, reason);
     }
     report(summary)
 }
 
-/// Waits for each record's result, in order.
-async fn collect(
-    mut deliveries: mpsc::UnboundedReceiver<(Place, Delivery)>,
-    failed: Arc<AtomicBool>,
-) -> Summary {
-    let mut summary = Summary::default();
-    while let Some((place, delivery)) = deliveries.recv().await {
-        match delivery.await {
-            Ok(_) => summary.acknowledged += 1,
-            Err(error) => {
-                failed.store(true, Ordering::Relaxed);
-                let unsure = if error.maybe_written {
-                    "; the record may still have been written"
-                } else {
-                    ""
-                };
-                summary.fail(place, format!("{}{unsure}", cluster::words(&error.cause)));
+fn timed_out(limit: Duration) -> String {
+    format!("the cluster did not respond within {limit:?} (--timeout)")
+}
+
+/// A record that the producer has accepted, and when.
+type Sent = (Place, Instant, Delivery);
+
+/// Hands the input to the producer, up to the first line that fails.
+async fn send_all(
+    args: &ArgMatches,
+    producer: &Producer,
+    limit: Duration,
+    collected: &mpsc::UnboundedSender<Sent>,
+    is_failed: &watch::Receiver<bool>,
+) -> Result<(), (Place, String)> {
+    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
+    let (common, input, clock) = (Common::new(args), input(args), Clock::real());
+    let mut pieces = read(&input);
+    let mut is_first = true;
+    while let Some(batch) = pieces.recv().await {
+        for (place, piece) in batch {
+            // Input after a failure is not written, because the order would not be the input's.
+            if *is_failed.borrow() {
+                return Ok(());
+            }
+            let now = clock.wall().as_millis();
+            let given = match piece.and_then(|piece| input.record(&piece, now)) {
+                Ok(None) => continue,
+                Ok(Some(given)) => given,
+                Err(reason) => return Err((place, reason)),
+            };
+            let sending = send(producer, topic, &common, given, now);
+            // The first record waits for the topic's metadata, and later ones only for earlier records.
+            let sent = match std::mem::take(&mut is_first) {
+                true => timeout(limit + GRACE, sending).await,
+                false => Ok(sending.await),
+            };
+            match sent {
+                // The collector lives until this end is dropped.
+                Ok(Ok(delivery)) => drop(collected.send((place, Instant::now(), delivery))),
+                Ok(Err(error)) => return Err((place, cluster::words(&error))),
+                Err(_) => return Err((place, timed_out(limit))),
             }
         }
+    }
+    Ok(())
+}
+
+/// A consumed record whose partition this topic lacks goes to `--partition`, or by its key. Records
+/// without a key that shared a partition still do, so that they keep their order.
+async fn send(
+    producer: &Producer,
+    topic: &str,
+    common: &Common,
+    given: Given,
+    now: i64,
+) -> Result<Delivery, ClientError> {
+    let consumed_from = given.partition.filter(|id| given.is_consumed && *id >= 0);
+    let (partition, record) = common.apply(given, now);
+    let Some(consumed_from) = consumed_from else {
+        return producer.send(topic, partition, record).await;
+    };
+    match producer.send(topic, partition, record.clone()).await {
+        Err(ClientError::UnknownPartition { count, .. }) => {
+            let folded = i32::try_from(count).ok().filter(|_| record.key.is_none());
+            let folded = folded.and_then(|count| consumed_from.checked_rem(count));
+            let partition = common.partition.or(folded).map(PartitionId::new);
+            producer.send(topic, partition, record).await
+        }
+        sent => sent,
+    }
+}
+
+/// Waits for each record's result, in order. The time that a record queues behind others that are
+/// being acknowledged does not count against `limit`.
+async fn collect(
+    mut deliveries: mpsc::UnboundedReceiver<Sent>,
+    limit: Duration,
+    failed: watch::Sender<bool>,
+) -> Summary {
+    let mut summary = Summary::default();
+    let mut since = Instant::now();
+    while let Some((place, sent_at, delivery)) = deliveries.recv().await {
+        if summary.first.is_none() {
+            since = since.max(sent_at);
+        }
+        let (reason, maybe_written) = match timeout_at(since + limit + GRACE, delivery).await {
+            Ok(Ok(_)) => {
+                summary.acknowledged += 1;
+                since = Instant::now();
+                continue;
+            }
+            Ok(Err(error)) => (cluster::words(&error.cause), error.maybe_written),
+            Err(_) => (timed_out(limit), true),
+        };
+        failed.send_replace(true);
+        let unsure = match maybe_written {
+            true => "; the record may still have been written",
+            false => "",
+        };
+        summary.fail(place, format!("{reason}{unsure}"));
     }
     summary
 }
@@ -344,6 +414,10 @@ fn read_lines(sender: &mpsc::Sender<Vec<(Place, Result<Piece, String>)>>) {
         let mut line = Vec::new();
         let piece = match stdin.read_until(b'\n', &mut line) {
             Ok(0) => break,
+            Ok(_) if number == 1 && line == input::BOM => break,
+            Ok(_) if number == 1 && line.starts_with(input::BOM) => {
+                Ok(input::without_line_end(line.split_off(input::BOM.len())))
+            }
             Ok(_) => Ok(input::without_line_end(line)),
             Err(error) => Err(format!("cannot read standard input: {error}")),
         };

@@ -3,7 +3,8 @@
 //! Keeps: what one prints the other reads back to the same bytes. Text is text where it is UTF-8;
 //! anything else is base64 under a name that says so (`key_base64`, `value_base64`). Headers are an
 //! object, or a list of objects where a key repeats or is not text. The timestamp is in
-//! milliseconds; RFC 3339 is read too. `topic` and `offset` are printed, and ignored when read.
+//! milliseconds; RFC 3339 is read too. A key or value that is JSON other than a string or null is
+//! taken as its text, byte for byte. `topic` and `offset` are printed, and not produced.
 
 use std::fmt;
 
@@ -15,6 +16,7 @@ use chronik_protocol::RecordHeader;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use super::time::parse_time;
 
@@ -22,6 +24,8 @@ use super::time::parse_time;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Given {
     pub(super) partition: Option<i32>,
+    /// Whether the line has an offset, so that `partition` is that of the topic it was consumed from.
+    pub(super) is_consumed: bool,
     pub(super) timestamp: Option<i64>,
     pub(super) key: Option<Bytes>,
     pub(super) value: Option<Bytes>,
@@ -33,18 +37,18 @@ pub(super) struct Given {
 struct Line {
     #[serde(default, rename = "topic")]
     _topic: Option<String>,
-    #[serde(default, rename = "offset")]
-    _offset: Option<i64>,
+    #[serde(default)]
+    offset: Option<i64>,
     #[serde(default)]
     partition: Option<i32>,
     #[serde(default)]
     timestamp: Option<Time>,
     #[serde(default)]
-    key: Option<String>,
+    key: Option<Text>,
     #[serde(default)]
     key_base64: Option<String>,
     #[serde(default)]
-    value: Option<String>,
+    value: Option<Text>,
     #[serde(default)]
     value_base64: Option<String>,
     #[serde(default)]
@@ -61,6 +65,21 @@ enum Time {
     Text(String),
 }
 
+/// The content of a JSON string, or the text of any other JSON value.
+struct Text(String);
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        match json.starts_with('"') {
+            true => serde_json::from_str(json)
+                .map(Self)
+                .map_err(serde::de::Error::custom),
+            false => Ok(Self(json.to_owned())),
+        }
+    }
+}
+
 /// Reads a line; `now` is what relative times count from.
 pub(super) fn read(line: &[u8], now: i64) -> Result<Given, String> {
     let line: Line = serde_json::from_slice(line).map_err(|error| error.to_string())?;
@@ -71,6 +90,7 @@ pub(super) fn read(line: &[u8], now: i64) -> Result<Given, String> {
     };
     Ok(Given {
         partition: line.partition,
+        is_consumed: line.offset.is_some(),
         timestamp,
         key: bytes("key", line.key, line.key_base64)?,
         value: bytes("value", line.value, line.value_base64)?,
@@ -78,14 +98,10 @@ pub(super) fn read(line: &[u8], now: i64) -> Result<Given, String> {
     })
 }
 
-fn bytes(
-    name: &str,
-    text: Option<String>,
-    base64: Option<String>,
-) -> Result<Option<Bytes>, String> {
+fn bytes(name: &str, text: Option<Text>, base64: Option<String>) -> Result<Option<Bytes>, String> {
     match (text, base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot both be set")),
-        (Some(text), None) => Ok(Some(text.into())),
+        (Some(text), None) => Ok(Some(text.0.into())),
         (None, Some(text)) => match STANDARD.decode(&text) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) => Err(format!("{name}_base64: {error}")),
@@ -101,11 +117,11 @@ struct Headers(Vec<RecordHeader>);
 #[serde(deny_unknown_fields)]
 struct HeaderLine {
     #[serde(default)]
-    key: Option<String>,
+    key: Option<Text>,
     #[serde(default)]
     key_base64: Option<String>,
     #[serde(default)]
-    value: Option<String>,
+    value: Option<Text>,
     #[serde(default)]
     value_base64: Option<String>,
 }
@@ -131,10 +147,10 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers, A::Error> {
         let mut headers = Vec::new();
-        while let Some((key, value)) = map.next_entry::<String, Option<String>>()? {
+        while let Some((key, value)) = map.next_entry::<String, Option<Text>>()? {
             headers.push(RecordHeader {
                 key: key.into(),
-                value: value.map(Into::into),
+                value: value.map(|text| text.0.into()),
             });
         }
         Ok(Headers(headers))
@@ -317,5 +333,15 @@ mod tests {
             let error = read(line, 0).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn json_that_is_not_a_string_is_taken_as_its_text() {
+        let value = r#"{"z": 1.10,"a":[123456789012345678901234567890]}"#;
+        let line = format!(r#"{{"key":7,"value": {value} ,"headers":{{"h":true}}}}"#);
+        let given = read(line.as_bytes(), 0).unwrap();
+        assert_eq!(given.key.unwrap(), "7");
+        assert_eq!(given.value.unwrap(), value);
+        assert_eq!(given.headers, [header(b"h", Some(b"true"))]);
     }
 }

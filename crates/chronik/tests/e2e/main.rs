@@ -11,6 +11,7 @@ mod disk;
 mod every_version;
 mod filesystem;
 mod groups;
+mod input;
 mod interfaces;
 mod kill;
 mod node;

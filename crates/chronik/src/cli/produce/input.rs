@@ -6,6 +6,9 @@ use bytes::Bytes;
 
 use super::super::record_json::{self, Given};
 
+/// The UTF-8 byte order mark, with which Windows editors begin a file.
+pub(super) const BOM: &[u8] = b"\xef\xbb\xbf";
+
 /// Where records come from.
 pub(super) enum Input {
     /// Lines of standard input.
@@ -49,7 +52,7 @@ impl fmt::Display for Place {
 }
 
 impl Input {
-    /// The record of a piece; `None` for a blank line between JSON.
+    /// The record of a piece; `None` for a blank line where JSON or a key is expected.
     pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<Given>, String> {
         let value = |bytes: &[u8]| Given {
             value: Some(Bytes::copy_from_slice(bytes)),
@@ -58,15 +61,18 @@ impl Input {
         match self {
             Self::Files(_) => Ok(Some(value(piece))),
             Self::Lines(LineFormat::Json) if piece.trim_ascii().is_empty() => Ok(None),
-            Self::Lines(LineFormat::Json) => record_json::read(piece, now).map(Some),
+            Self::Lines(LineFormat::Json) => {
+                // Concatenated files have a byte order mark on later lines too.
+                record_json::read(piece.strip_prefix(BOM).unwrap_or(piece), now).map(Some)
+            }
             Self::Lines(LineFormat::Text { separator, null }) => {
                 let (key, rest) = match separator {
                     None => (None, piece),
-                    Some(separator) => {
-                        let (key, rest) = split(piece, separator.as_bytes())
-                            .ok_or_else(|| format!("missing key separator {separator:?}"))?;
-                        (Some(Bytes::copy_from_slice(key)), rest)
-                    }
+                    Some(separator) => match split(piece, separator.as_bytes()) {
+                        Some((key, rest)) => (Some(Bytes::copy_from_slice(key)), rest),
+                        None if piece.trim_ascii().is_empty() => return Ok(None),
+                        None => return Err(format!("missing key separator {separator:?}")),
+                    },
                 };
                 let is_null = null.as_ref().is_some_and(|null| null.as_bytes() == rest);
                 let mut given = value(rest);
