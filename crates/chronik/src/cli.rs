@@ -108,7 +108,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     match dispatch(&matches) {
         Ok(()) => exit(Code::Success),
         Err(failure) => {
-            eprintln!("chronik: {}", failure.message);
+            output::note(&format!("chronik: {}", failure.message));
             exit(failure.code)
         }
     }

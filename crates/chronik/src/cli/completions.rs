@@ -4,6 +4,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
 use super::Outcome;
+use super::output::Output;
 
 pub(super) fn command() -> Command {
     Command::new("completions")
@@ -20,11 +21,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     let shell = *args
         .get_one::<Shell>("shell")
         .expect("clap requires the shell");
-    clap_complete::generate(
-        shell,
-        &mut super::command(),
-        "chronik",
-        &mut std::io::stdout(),
-    );
-    Ok(())
+    // The generator panics if its writer fails.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut super::command(), "chronik", &mut script);
+    let mut out = Output::new();
+    out.bytes(&script)?;
+    out.flush()
 }

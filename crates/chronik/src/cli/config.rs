@@ -43,8 +43,9 @@ pub(super) fn command() -> Command {
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     match args.subcommand() {
         Some(("reference", _)) => {
-            print!("{}", reference());
-            Ok(())
+            let mut out = Output::new();
+            out.bytes(reference().as_bytes())?;
+            out.flush()
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");

@@ -1,8 +1,9 @@
 //! Standard output: buffered, and ending quietly when nobody reads it any more.
 //!
 //! Keeps: a closed pipe (`| head`) is no failure and prints nothing; every other failure to write
-//! is told. Absent: colours.
+//! is told. Lines and tables never pass a client's control characters to the terminal. Absent: colours.
 
+use std::borrow::Cow;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 
 use chronik_io::ExitCode;
@@ -24,9 +25,9 @@ impl Output {
         check(self.0.write_all(bytes))
     }
 
-    /// Writes a line.
+    /// Writes a line, or several. Other control characters are escaped.
     pub(super) fn line(&mut self, line: &str) -> Result<(), Failure> {
-        self.bytes(line.as_bytes())?;
+        self.bytes(escape(line, &['\n', '\t']).as_bytes())?;
         self.bytes(b"\n")
     }
 
@@ -42,6 +43,36 @@ impl Output {
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         check(self.0.flush())
     }
+}
+
+/// Writes to standard error. If that is closed, there is nowhere left to report it.
+pub(super) fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", escape(line, &['\n', '\t']));
+}
+
+/// A name that a client chose, safe to print within a line.
+pub(super) fn printable(text: &str) -> Cow<'_, str> {
+    escape(text, &[])
+}
+
+/// Escapes control characters and bidirectional overrides as JSON does, so that JSON keeps its meaning.
+fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
+    let is_unsafe = |c: char| {
+        (c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
+            && !allowed.contains(&c)
+    };
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::new();
+    for c in text.chars() {
+        match c {
+            c if !is_unsafe(c) => escaped.push(c),
+            '\n' | '\r' | '\t' => escaped.extend(c.escape_default()),
+            c => escaped += &format!("\\u{:04x}", u32::from(c)),
+        }
+    }
+    Cow::Owned(escaped)
 }
 
 fn check(written: io::Result<()>) -> Result<(), Failure> {
@@ -66,7 +97,7 @@ pub(super) fn table(
     table.load_preset(presets::NOTHING);
     table.set_header(header);
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|cell| printable(cell)));
     }
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));

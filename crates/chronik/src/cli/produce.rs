@@ -366,7 +366,7 @@ fn report(summary: Summary) -> Outcome {
     match first {
         None => {
             if std::io::stderr().is_terminal() {
-                eprintln!("{acknowledged} records produced");
+                super::output::note(&format!("{acknowledged} records produced"));
             }
             Ok(())
         }

@@ -120,3 +120,49 @@ fn produce_gives_up_on_a_paused_node_after_its_own_timeout() {
         assert!(text.contains("3s") || text.contains("3.0"), "{text}");
     }
 }
+
+#[test]
+fn control_characters_in_a_group_id_are_escaped() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    produce(&node, &["t"], "a\n");
+    let group = "a\x1b[2J\nb\u{9b}";
+    let reset = [
+        "group",
+        "reset-offsets",
+        group,
+        "--topic",
+        "t",
+        "--to",
+        "0",
+        "--execute",
+    ];
+    assert_eq!(node.command(&reset).0, Some(0));
+    for args in [
+        &["group", "list"][..],
+        &["group", "list", "--json"],
+        &["group", "describe", group],
+    ] {
+        let (_, text) = node.command(args);
+        assert!(text.contains(r"a\u001b[2J\nb\u009b"), "{text:?}");
+    }
+}
+
+#[test]
+fn a_closed_pipe_does_not_change_the_exit_code() {
+    for (args, code) in [
+        (&["config", "reference"][..], 0),
+        (&["completions", "bash"], 0),
+        (&["config", "import", "/dev/null"], 0),
+        (&["config", "check", "/no/such/file"], 2),
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = Command::new(BINARY);
+        command
+            .args(args)
+            .stdout(writer.try_clone().unwrap())
+            .stderr(writer);
+        assert_eq!(command.status().unwrap().code(), Some(code), "{args:?}");
+    }
+}

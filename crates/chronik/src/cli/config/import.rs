@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};
 use super::super::given::{self, Given, file, properties};
-use super::super::output::Output;
+use super::super::output::{Output, note};
 use super::super::{Failure, Outcome};
 
 /// What a cluster needs and Kafka's file may not say.
@@ -52,7 +52,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         );
     }
     for remark in remarks {
-        eprintln!("{remark}");
+        note(&remark);
     }
     let mut out = Output::new();
     out.bytes(toml.as_bytes())?;

@@ -12,7 +12,7 @@ use chronik_types::{Offset, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::super::output::{Output, table};
+use super::super::output::{Output, printable, table};
 use super::super::{Failure, Outcome, cluster};
 use super::{json_flag, missing, name};
 use crate::logging::rfc3339;
@@ -193,11 +193,12 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
     };
     let protocol = match described.protocol.as_str() {
         "" => String::new(),
-        protocol => format!(", protocol {protocol}"),
+        protocol => format!(", protocol {}", printable(protocol)),
     };
     out.line(&format!(
         "group {}: {state}{protocol}, coordinator {}",
-        described.group, described.coordinator
+        printable(&described.group),
+        described.coordinator
     ))?;
     match shown.members {
         None => {}
@@ -289,7 +290,7 @@ fn advice(described: &DescribedGroup, rows: &[Row]) -> Option<String> {
     let topics = topics.map(|(topic, ids)| format!("--topic {topic}:{}", ids.join(",")));
     Some(format!(
         "the committed offset is beyond the end of {partitions} and consumers will apply auto.offset.reset; to consume from the beginning: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
-        described.group,
+        printable(&described.group),
         topics.collect::<Vec<_>>().join(" "),
         described.coordinator
     ))

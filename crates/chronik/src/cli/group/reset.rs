@@ -13,7 +13,7 @@ use chronik_types::{ErrorCode, Offset, PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use super::super::output::{Output, table};
+use super::super::output::{Output, note, table};
 use super::super::time::parse_time;
 use super::super::{Failure, Outcome, cluster};
 use super::{json_flag, name};
@@ -158,10 +158,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let topics = client.all_topics().await.map_err(explain)?;
         let (wanted, gone) = committed(&before, &topics);
         if !gone.is_empty() {
-            eprintln!(
+            note(&format!(
                 "skipped partitions that no longer exist: {}",
                 gone.join(", ")
-            );
+            ));
         }
         wanted
     } else {
