@@ -124,8 +124,7 @@ impl GroupCoordinator {
 
     /// Adds consumer lag, up to [`SERIES_MAX`] series. Groups with members come first.
     async fn add_lags(&self, scrape: &mut Scrape, image: &MetadataImage) {
-        let help =
-            "High watermark minus committed offset; negative if the group is beyond the end.";
+        let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the group is beyond the end.";
         let lags = scrape.family(MetricType::Gauge, "group_lag", help);
         let (mut left, mut left_out) = (SERIES_MAX, 0_usize);
         let mut told = BTreeSet::new();
@@ -143,14 +142,14 @@ impl GroupCoordinator {
                     if is_told || !is_there {
                         continue;
                     }
-                    let end = self.end(image, topic, partition, committed.offset);
-                    let end = end.filter(|_| left > 0 && committed.group.len() <= LABEL_MAX);
-                    let Some(end) = end else {
+                    let reach = self.reach(image, topic, partition);
+                    let reach = reach.filter(|_| left > 0 && committed.group.len() <= LABEL_MAX);
+                    let Some(reach) = reach else {
                         left_out += 1;
                         continue;
                     };
                     left -= 1;
-                    let lag = lag(committed.offset, end);
+                    let lag = reach.lag(committed.offset);
                     let partition = partition.to_string();
                     let labels = [
                         ("group", &*committed.group),
@@ -232,13 +231,13 @@ impl GroupCoordinator {
             })
         });
         let offsets = view.offsets.iter().map(|(topic, partition, committed)| {
-            let end = self.end(image, topic, *partition, committed.offset);
+            let reach = self.reach(image, topic, *partition);
             json!({
                 "topic": topic,
                 "partition": partition.get(),
                 "offset": committed.offset.get(),
-                "end": end.map(Offset::get),
-                "lag": end.map(|end| lag(committed.offset, end)),
+                "end": reach.map(|reach| reach.end(committed.offset).get()),
+                "lag": reach.map(|reach| reach.lag(committed.offset)),
             })
         });
         let mut page = json!({
@@ -266,25 +265,20 @@ impl GroupCoordinator {
         page
     }
 
-    /// Where a partition ends for a group that has committed this offset, as this node's replica knows it,
+    /// Where a partition starts and ends, as this node's replica knows it,
     /// whoever leads. One that is not in sync may lack most of the log, and the lag would seem to be gone.
-    fn end(
-        &self,
-        image: &MetadataImage,
-        topic: &str,
-        partition: PartitionId,
-        committed: Offset,
-    ) -> Option<Offset> {
+    fn reach(&self, image: &MetadataImage, topic: &str, partition: PartitionId) -> Option<Reach> {
         let topic = image.topic(topic)?;
         let held = self.runtime.replicas.get(topic.id, partition).ok()?;
         let node = self.runtime.replicas.replication().node;
         let is_in_sync = topic.partition(partition)?.isr.contains(&node);
         (is_in_sync && !held.log.is_offline()).then(|| {
-            let reach = Reach {
+            let offsets = held.log.offsets();
+            Reach {
+                log_start: offsets.log_start,
                 high_watermark: held.high_watermark(),
-                log_end: held.log.offsets().log_end,
-            };
-            reach.end(committed)
+                log_end: offsets.log_end,
+            }
         })
     }
 }
@@ -333,6 +327,7 @@ fn offsets(shard: &GroupShard, of: OffsetsOf, max: usize) -> Vec<GroupOffset> {
 /// How far the log of a replica in sync goes.
 #[derive(Clone, Copy)]
 struct Reach {
+    log_start: Offset,
     high_watermark: Offset,
     log_end: Offset,
 }
@@ -342,6 +337,13 @@ impl Reach {
     /// committed: who has read them from the leader meanwhile is at the end, not beyond it.
     fn end(self, committed: Offset) -> Offset {
         self.high_watermark.max(committed.min(self.log_end))
+    }
+
+    /// How many records are unread and still in the log; below 0, as Kafka's tools show it, if more was
+    /// committed than there is, because the topic was re-created.
+    fn lag(self, committed: Offset) -> i64 {
+        let next = committed.max(self.log_start);
+        self.end(next).get().saturating_sub(next.get())
     }
 }
 
@@ -358,12 +360,6 @@ fn assigned(assignment: &Bytes, limit: &mut usize) -> Option<Vec<Value>> {
     *limit = limit.saturating_sub(named);
     let topics = topics.map(|of| json!({"topic": of.topic.as_str(), "partitions": of.partitions}));
     Some(topics.collect())
-}
-
-/// How many records are unread; below 0, as Kafka's tools show it, if more was committed than there is: the
-/// topic was made anew.
-fn lag(committed: Offset, end: Offset) -> i64 {
-    end.get().saturating_sub(committed.get())
 }
 
 fn add(sum: &mut Facts, of_shard: &Facts) {
@@ -424,13 +420,11 @@ mod tests {
     #[test]
     fn only_a_group_that_committed_more_than_the_log_holds_has_a_lag_below_zero() {
         let reach = Reach {
+            log_start: Offset::new(4),
             high_watermark: Offset::new(10),
             log_end: Offset::new(12),
         };
-        let lags = [7, 10, 11, 12, 15].map(|committed| {
-            let committed = Offset::new(committed);
-            lag(committed, reach.end(committed))
-        });
-        assert_eq!(lags, [3, 0, 0, 0, -3]);
+        let lags = [0, 7, 10, 11, 12, 15].map(|committed| reach.lag(Offset::new(committed)));
+        assert_eq!(lags, [6, 3, 0, 0, 0, -3]);
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets};
+use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets, OffsetSpec};
 use chronik_io::ExitCode;
 use chronik_types::{Offset, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -49,13 +49,20 @@ struct Row {
     /// Not known of a partition that is no longer there, and while its leader does not answer or nobody
     /// leads it.
     end: Option<Offset>,
+    /// The log start offset; requested only where the group is behind.
+    start: Option<Offset>,
     member: Option<String>,
 }
 
 impl Row {
-    /// Below 0 if the group has committed more than there is, as Kafka's tools show it.
+    /// Below 0 if the group has committed more than there is, as Kafka's tools show it. Deleted records
+    /// do not count.
     fn lag(&self) -> Option<i64> {
-        Some(self.end?.get() - self.committed?.get())
+        let (committed, end) = (self.committed?, self.end?);
+        let next = self
+            .start
+            .map_or(committed, |start| committed.max(start.min(end)));
+        Some(end.get().saturating_sub(next.get()))
     }
 }
 
@@ -104,6 +111,7 @@ async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets
         partition,
         committed: None,
         end: None,
+        start: None,
         member: None,
     };
     for ((topic, partition), offset) in offsets {
@@ -126,7 +134,30 @@ async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets
             row.end = Some(end);
         }
     }
-    found.into_values().collect()
+    let mut rows: Vec<Row> = found.into_values().collect();
+    // A leader that fails now leaves the lag counted from the committed offset.
+    let _ = tokio::time::timeout(ANSWER_MAX, add_starts(client, &mut rows)).await;
+    rows
+}
+
+/// `rows` are sorted by topic.
+async fn add_starts(client: &Client, rows: &mut [Row]) {
+    for rows in rows.chunk_by_mut(|a, b| a.topic == b.topic) {
+        let behind = rows
+            .iter()
+            .filter(|row| row.lag().is_some_and(|lag| lag > 0));
+        let wanted: Vec<_> = behind
+            .map(|row| (row.partition, OffsetSpec::Earliest))
+            .collect();
+        let starts = client
+            .list_offsets(&rows[0].topic, &wanted)
+            .await
+            .unwrap_or_default();
+        for row in rows {
+            let start = starts.get(&row.partition).copied().flatten();
+            row.start = start.map(|start| start.offset);
+        }
+    }
 }
 
 /// What the coordinator remembers of the group.
@@ -306,6 +337,7 @@ mod tests {
             partition: PartitionId::new(partition),
             committed: committed.map(Offset::new),
             end: end.map(Offset::new),
+            start: None,
             member: None,
         }
     }

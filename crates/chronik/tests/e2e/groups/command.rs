@@ -244,3 +244,32 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     assert!(reset.status.success(), "{advised}: {reset:?}");
     assert_eq!(committed(&connection, "late", "anew").await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_does_not_count_records_below_the_log_start() {
+    let dir = data_dir();
+    let node = start(&dir);
+    let connection = connect(&node).await;
+    read_three_of_five(&connection, "billing").await;
+    let partition = m::delete_records_request::DeleteRecordsPartition {
+        partition_index: 0,
+        offset: 4,
+    };
+    let delete = m::DeleteRecordsRequest {
+        topics: vec![m::delete_records_request::DeleteRecordsTopic {
+            name: "read".into(),
+            partitions: vec![partition],
+        }],
+        timeout_ms: 30_000,
+    };
+    let deleted = connection.call(&delete, 2).await.unwrap();
+    assert_eq!(deleted.topics[0].partitions[0].low_watermark, 4);
+
+    assert_eq!(
+        told(&node, &["describe", "billing"])["partitions"][0]["lag"],
+        1
+    );
+    assert!(node.get("/groups").contains("\"lag\":1"));
+    let lag = "chronik_group_lag{group=\"billing\",topic=\"read\",partition=\"0\"}";
+    assert_eq!(node.metrics().value(lag), Some(1.0));
+}
