@@ -42,7 +42,7 @@ pub(super) fn run_command(args: &ArgMatches) -> Outcome {
 /// The option that says where the cluster is, for commands about what is in it. The default is where a
 /// node listens that was told nothing.
 pub(super) fn bootstrap() -> Arg {
-    address::bootstrap().default_value("127.0.0.1:9092")
+    address::bootstrap().default_value(address::DEFAULT)
 }
 
 /// Runs a command that talks to a cluster.

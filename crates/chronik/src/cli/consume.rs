@@ -62,7 +62,7 @@ pub(super) fn command() -> Command {
                 .long("from")
                 .value_name("TIME")
                 .allow_hyphen_values(true)
-                .help("Start at the first record at or after TIME: 2026-11-21T16:00:00Z, -15m, now"),
+                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now"),
         )
         .group(ArgGroup::new("start").args(["from-beginning", "offset", "from"]))
         .arg(

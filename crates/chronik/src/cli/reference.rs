@@ -12,7 +12,8 @@ Every command prints its part of this page with `--help`. `chronik --version` pr
 the Kafka protocol version and the disk format. Errors go to standard error.
 
 - A **duration** is an integer with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
-- A **time** is RFC 3339 with a time zone (`2026-11-21T16:00:00Z`), `now`, or a duration before now (`-15m`).
+- A **time** is RFC 3339 (`2026-11-21T16:00:00Z`), a date (`2026-11-21`, meaning 00:00), `now`, or a duration before
+  now (`-15m`). Without a time zone it is UTC.
 ";
 
 const ENVIRONMENT: &str = "

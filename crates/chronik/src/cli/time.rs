@@ -1,8 +1,8 @@
 //! Times and durations as people write them.
 //!
-//! A time is RFC 3339 with a zone (`2026-11-21T16:00:00Z`, `2026-11-21 17:00:00.5+01:00`), `now`,
-//! or a duration before now (`-15m`). A duration is a whole number with a unit: `500ms`, `5s`,
-//! `2m`, `1h`, `7d`. Absent: times without a zone, which mean something else on every machine.
+//! A time is RFC 3339 (`2026-11-21T16:00:00Z`, `2026-11-21 17:00:00.5+01:00`), a date, `now`, or a
+//! duration before now (`-15m`). Without a zone it is UTC, as in Kafka's tools and in all output.
+//! A duration is a whole number with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
 
 use std::time::Duration;
 
@@ -39,9 +39,11 @@ pub(super) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
         let before = i64::try_from(before.as_millis()).unwrap_or(i64::MAX);
         return Ok(now.saturating_sub(before));
     }
-    rfc3339(text).ok_or_else(|| {
+    let mut endings = ["", "Z", ":00Z", "T00:00:00Z"].iter();
+    let time = endings.find_map(|ending| rfc3339(&format!("{text}{ending}")));
+    time.ok_or_else(|| {
         format!(
-            "{text:?} is not a valid time: use RFC 3339 with a time zone (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
+            "{text:?} is not a valid time: use a date (2026-11-21), RFC 3339 (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
         )
     })
 }
@@ -66,6 +68,9 @@ mod tests {
     fn known_moments_are_read_right_in_any_zone() {
         for (text, expected) in [
             ("1970-01-01T00:00:00Z", 0),
+            ("2000-02-29", 951_782_400_000),
+            ("2000-02-29 00:01", 951_782_460_000),
+            ("2026-11-21T16:00:45.678", NOW),
             ("2000-02-29T00:00:00Z", 951_782_400_000),
             ("2026-11-21T16:00:45.678Z", NOW),
             ("2026-11-21 17:00:45.678+01:00", NOW),
@@ -103,8 +108,8 @@ mod tests {
         for text in [
             "",
             "yesterday",
-            "2026-11-21",
-            "2026-11-21T16:00:00",
+            "2026-11",
+            "2026-02-30",
             "2026-02-29T00:00:00Z",
             "2026-13-01T00:00:00Z",
             "2026-11-21T24:00:00Z",

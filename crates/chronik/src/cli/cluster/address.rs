@@ -1,7 +1,7 @@
 //! Where a command finds the cluster.
 //!
-//! Those about the cluster itself never guess: a healthy node on this machine would pass for the cluster
-//! that was meant. `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, and that before a node's file.
+//! `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, that before a node's file, and that before the default.
+//! An empty address is an error: it is usually an unset shell variable, which does not mean this machine.
 //! Absent: ports that the system chose, which only the node's log tells.
 
 use chronik_io::ExitCode;
@@ -10,6 +10,8 @@ use clap::{Arg, ArgMatches};
 
 use super::super::{Failure, given};
 
+/// Where a node listens by default.
+pub(super) const DEFAULT: &str = "127.0.0.1:9092";
 const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a node's configuration file with --config FILE";
 
 /// The option that names nodes, without a default.
@@ -20,14 +22,29 @@ pub(super) fn bootstrap() -> Arg {
         .value_name("HOST:PORT,...")
         .env("CHRONIK_BOOTSTRAP")
         .value_delimiter(',')
+        .value_parser(parse_address)
         .help("Bootstrap servers; one reachable broker is enough")
+}
+
+/// Takes off the listener name that Kafka's settings and clients allow before an address.
+fn parse_address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let Some((name, address)) = text.split_once("://") else {
+        return Ok(text.to_owned());
+    };
+    let mut secured = Endpoint::SECURED_NAMES.iter();
+    match secured.any(|secured| secured.eq_ignore_ascii_case(name)) {
+        true => Err("TLS and SASL are not supported yet".to_owned()),
+        false => Ok(address.trim_end_matches('/').to_owned()),
+    }
 }
 
 /// The options that [`find`] reads.
 pub(super) fn options() -> [Arg; 2] {
     const FILE: &str =
         "A node's configuration file; without --bootstrap, connect to its advertised listeners";
-    [bootstrap(), given::file_option().help(FILE)]
+    let help = format!("Bootstrap servers; one reachable broker is enough [default: {DEFAULT}]");
+    [bootstrap().help(help), given::file_option().help(FILE)]
 }
 
 /// The addresses of `--bootstrap`.
@@ -45,6 +62,9 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
         return Ok(named);
     }
     let file: Option<&String> = args.get_one("config");
+    if file.is_none() && !args.contains_id("bootstrap") {
+        return Ok(vec![DEFAULT.to_owned()]);
+    }
     let file = file.ok_or_else(|| Failure::new(ExitCode::Usage, UNKNOWN))?;
     let or_else = |why: &str| {
         let text = format!("{why}; or pass --bootstrap HOST:PORT");
@@ -112,5 +132,22 @@ mod tests {
     fn an_address_that_nobody_wrote_down_is_none() {
         assert!(told_by(&[("node.id", "2")]).is_empty());
         assert!(told_by(&[("listeners", "127.0.0.1:0")]).is_empty());
+    }
+
+    #[test]
+    fn an_address_may_have_a_listener_name_and_none_means_the_default() {
+        let parse = |args: &[&str]| {
+            let options = options().map(|option| option.env(None::<&str>));
+            let command = clap::Command::new("status")
+                .no_binary_name(true)
+                .args(options);
+            command
+                .try_get_matches_from(args)
+                .map(|args| find(&args).unwrap())
+        };
+        assert_eq!(parse(&[]).unwrap(), [DEFAULT]);
+        let named = parse(&["--bootstrap", "PLAINTEXT://a:1, b:2,kafka://[::1]:3/"]);
+        assert_eq!(named.unwrap(), ["a:1", "b:2", "[::1]:3"]);
+        assert!(parse(&["--bootstrap", "sasl_ssl://a:1"]).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Where the commands about a cluster find it: in what somebody has said, and nowhere else.
+//! Where the commands about a cluster find it: in a flag, a variable or a node's file.
 
 use std::process::Command;
 
@@ -22,19 +22,17 @@ fn chronik(args: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String)
 }
 
 #[test]
-fn without_an_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
+fn with_an_empty_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, "node.id = 1\n").unwrap();
     let file = file.to_str().unwrap();
     for command in COMMANDS {
-        for environment in [None, Some(("CHRONIK_BOOTSTRAP", ""))] {
-            let (code, text) = chronik(&[command], environment.as_slice());
-            assert_eq!(code, Some(2), "{text}");
-            assert_eq!(text.lines().count(), 1, "{text}");
-            for way in ["--bootstrap", "CHRONIK_BOOTSTRAP", "--config"] {
-                assert!(text.contains(way), "{text}");
-            }
+        let (code, text) = chronik(&[command], &[("CHRONIK_BOOTSTRAP", "")]);
+        assert_eq!(code, Some(2), "{text}");
+        assert_eq!(text.lines().count(), 1, "{text}");
+        for way in ["--bootstrap", "CHRONIK_BOOTSTRAP", "--config"] {
+            assert!(text.contains(way), "{text}");
         }
         // Where nodes listen by default was not said either.
         let (code, text) = chronik(&[command, "--config", file], &[]);
