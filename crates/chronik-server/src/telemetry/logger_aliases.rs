@@ -5,6 +5,7 @@ const CRATE: &str = "chronik_server::";
 /// (former module, the module that has its log lines now), both below [`CRATE`].
 const MOVED: &[(&str, &str)] = &[
     ("api::fetch::read", "replica::partition::read"),
+    ("api::produce", "listener::kafka"),
     ("changes", "metadata::change_log"),
     ("controller_client", "metadata::controller_client"),
     ("controller_runtime", "metadata::controller_runtime"),

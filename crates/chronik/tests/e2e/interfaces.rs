@@ -211,7 +211,7 @@ fn every_logger_name_still_covers_its_events() {
 #[test]
 fn a_former_logger_name_sets_the_level_of_a_running_node() {
     let dir = data_dir();
-    let filter = "error,chronik_server::node=info,chronik_server::lifecycle=info";
-    let node = Node::start_with(dir.path(), &["--log-level", filter]);
+    let filter = "error,chronik_server::lifecycle=info";
+    let node = Node::spawn("127.0.0.1:0", dir.path(), &["--log-level", filter]);
     node.wait_for_line("event=\"registered\"");
 }
