@@ -413,6 +413,11 @@ impl Files {
         begins
     }
 
+    /// The writer waits for a file, so the housekeeper must supply one however little was written.
+    pub(crate) fn note_waiting(&self) {
+        self.inner.lock().in_use = true;
+    }
+
     pub(crate) fn has_free(&self) -> bool {
         !self.inner.lock().free.is_empty()
     }

@@ -137,7 +137,9 @@ impl Writer {
             if checkpointed && self.rotate(needed, true).await? {
                 continue;
             }
-            // Only a checkpoint can help; its records arrive through the queue.
+            // The housekeeper prepares a file, or a checkpoint frees one; its records arrive through
+            // the queue.
+            self.shared.files.note_waiting();
             self.shared.queue.set_backpressure(true);
             self.shared
                 .stats

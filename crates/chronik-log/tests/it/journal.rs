@@ -163,3 +163,23 @@ async fn damage_in_the_last_window_is_a_torn_tail() {
         .unwrap();
     assert_eq!(log.offsets().log_end, Offset::new(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_first_record_of_any_size_gets_the_journal_file_that_it_needs() {
+    // The first file has 128 KiB, the others 256 KiB.
+    for kib in [100, 120, 130, 160, 200, 250, 300, 1000] {
+        let world = SimWorld::new();
+        let (manager, _) = world.open().await;
+        let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+        let log = log.unwrap();
+        for _ in 0..2 {
+            let end = write(&log, 1, &vec![7; kib << 10]).last_offset.next();
+            let durable =
+                tokio::time::timeout(std::time::Duration::from_secs(60), log.durable(end));
+            assert!(
+                durable.await.is_ok(),
+                "a record of {kib} KiB is never synced"
+            );
+        }
+    }
+}
