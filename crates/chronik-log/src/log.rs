@@ -15,6 +15,7 @@ mod append;
 mod change;
 mod checkpoint;
 mod compact;
+mod load_epochs;
 mod read;
 mod recover;
 mod retention;

@@ -20,7 +20,6 @@ use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, State};
 use crate::batch::{Batches, HEADER_BYTES, headers};
 use crate::config::LogConfig;
-use crate::epochs::{self, LeaderEpochs};
 use crate::error::FileError;
 use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
@@ -301,7 +300,10 @@ impl PartitionLog {
             let assigned = state.assigned;
             state.uncovered.push_back((sequence, assigned));
         }
-        if state.assigned > 0 || state.segments.iter().any(|segment| segment.dirty) {
+        if state.assigned > 0
+            || state.epochs_dirty
+            || state.segments.iter().any(|segment| segment.dirty)
+        {
             self.list_dirty(&mut state);
         }
     }
@@ -618,27 +620,6 @@ impl PartitionLog {
         Ok(good == len)
     }
 
-    fn load_epochs(&self, state: &mut State) -> Result<(), FileError> {
-        let path = self.dir.join(epochs::FILE_NAME);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
-            return Ok(());
-        };
-        let failed = |e| FileError::new("read", &path, e);
-        let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
-        let bytes = chronik_io::fs::read_up_to(&*file, 0, len).map_err(failed)?;
-        let decoded = std::str::from_utf8(&bytes)
-            .ok()
-            .and_then(LeaderEpochs::decode);
-        match decoded {
-            Some(epochs) => state.epochs = epochs,
-            None => {
-                tracing::warn!(event = "epochs_unreadable", path = %path.display(), "invalid leader epoch checkpoint")
-            }
-        }
-        state.epochs.truncate_end(state.log_end);
-        Ok(())
-    }
-
     /// The greatest timestamp of a segment: from its time index and the batches after its last
     /// entry. Also completes the indexes of that tail.
     pub(super) fn reload_timestamps(
@@ -681,19 +662,24 @@ impl PartitionLog {
         let now = shared.env.clock.wall().as_millis();
         let (mut known, mut from) = (Producers::default(), state.log_start);
         state.snapshot_at = None;
+        let first_base = state
+            .segments
+            .front()
+            .map_or(state.log_end, |segment| segment.base);
         let snapshots = self.snapshots()?;
         // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
         // may be of a roll after that.
         let passed = |at: &Offset| *at < state.recovery_point.offset;
         state.synced_snapshot = snapshots.iter().copied().rfind(passed);
         for taken_at in snapshots.into_iter().rev() {
-            if taken_at > state.log_end {
+            // One from before the first segment lacks batches that cannot be replayed.
+            if taken_at > state.log_end || taken_at < first_base {
                 continue;
             }
             match self.read_snapshot(taken_at)? {
                 Some(mut read) => {
                     read.all_seen(now);
-                    (known, from) = (read, taken_at.max(state.log_start));
+                    (known, from) = (read, taken_at);
                     state.snapshot_at = Some(taken_at);
                     break;
                 }

@@ -2,19 +2,17 @@
 //!
 //! ```text
 //! version i16 = 1 | crc32c u32 of what follows | count i32 |
-//!   per producer: id i64, epoch i16, last sequence i32, last offset i64, offset delta i32,
+//!   per entry: producer id i64, epoch i16, last sequence i32, last offset i64, offset delta i32,
 //!   timestamp i64, coordinator epoch i32, first offset of the open transaction i64
 //! ```
 //!
-//! Only the last batch of a producer is in it, as with Kafka: older ones of the five come back
-//! when recovery replays the batches after the snapshot.
-
-use std::collections::VecDeque;
+//! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the
+//! last; a reader that expects that keeps a producer's last entry, and so reads this file correctly.
 
 use bytes::{Buf, BufMut};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{BatchMark, Producer, Producers};
+use super::{BATCHES_MAX, BatchMark, Producer, Producers};
 use crate::batch::checksum;
 
 const VERSION: i16 = 1;
@@ -37,20 +35,34 @@ pub(crate) fn file_name(offset: Offset) -> String {
     reason = "memory bounds it"
 )]
 pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
-    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.by_id.len() * ENTRY_BYTES);
+    let entries: Vec<_> = producers
+        .by_id
+        .iter()
+        .flat_map(|(id, known)| {
+            let older = known
+                .batches
+                .iter()
+                .take(known.batches.len().saturating_sub(1));
+            let older = older.map(|mark| (Some(mark), mark.timestamp));
+            let last = (known.batches.back(), known.last_timestamp);
+            older
+                .chain([last])
+                .map(move |(mark, timestamp)| (id, known, mark, timestamp))
+        })
+        .collect();
+    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + entries.len() * ENTRY_BYTES);
     out.put_i16(VERSION);
     out.put_u32(0);
-    out.put_i32(producers.by_id.len() as i32);
-    for (id, known) in &producers.by_id {
-        let last = known.batches.back();
+    out.put_i32(entries.len() as i32);
+    for (id, known, mark, timestamp) in entries {
         out.put_i64(id.get());
         out.put_i16(known.epoch.get());
-        out.put_i32(last.map_or(-1, |mark| mark.last_sequence.get()));
-        out.put_i64(last.map_or(-1, |mark| mark.last_offset.get()));
-        out.put_i32(last.map_or(0, |mark| {
+        out.put_i32(mark.map_or(-1, |mark| mark.last_sequence.get()));
+        out.put_i64(mark.map_or(-1, |mark| mark.last_offset.get()));
+        out.put_i32(mark.map_or(0, |mark| {
             (mark.last_offset.get() - mark.base_offset.get()) as i32
         }));
-        out.put_i64(known.last_timestamp);
+        out.put_i64(timestamp);
         out.put_i32(known.coordinator_epoch);
         out.put_i64(known.txn_first_offset.map_or(-1, Offset::get));
     }
@@ -82,7 +94,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, InvalidSnapshot> {
         let last_timestamp = input.get_i64();
         let coordinator_epoch = input.get_i32();
         let txn_first_offset = input.get_i64();
-        let mut batches = VecDeque::new();
+        let older = producers
+            .by_id
+            .remove(&id)
+            .filter(|older| older.epoch == epoch);
+        let mut batches = older.map(|older| older.batches).unwrap_or_default();
+        if batches.len() == BATCHES_MAX {
+            batches.pop_front();
+        }
         if last_sequence >= 0 && last_offset >= 0 {
             batches.push_back(BatchMark {
                 first_sequence: Sequence::new(minus(last_sequence, offset_delta)),
@@ -118,6 +137,8 @@ fn minus(last: i32, delta: i32) -> i32 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use super::*;
 
     #[test]

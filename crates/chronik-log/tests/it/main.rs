@@ -3,6 +3,7 @@
 mod compact;
 mod copied;
 mod crash;
+mod derived;
 mod faults;
 mod inspect;
 mod journal;

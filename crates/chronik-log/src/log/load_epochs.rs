@@ -1,0 +1,79 @@
+//! Loads a log's leader epochs at recovery.
+//!
+//! Keeps I2: a follower finds where it diverges by these epochs, so the checkpoint file is used only
+//! if it agrees with the log's first and last batch. Otherwise all batch headers are read.
+
+use chronik_io::fs::{OpenMode, read_up_to};
+
+use super::{PartitionLog, State};
+use crate::batch::Header;
+use crate::epochs::{self, LeaderEpochs};
+use crate::error::FileError;
+use crate::index::open_if_there;
+
+impl PartitionLog {
+    pub(super) fn load_epochs(&self, state: &mut State) -> Result<(), FileError> {
+        let mut stored = self.read_epochs()?.unwrap_or_default();
+        stored.truncate_end(state.log_end);
+        let agrees =
+            |batch: &Header| stored.epoch_at(batch.last_offset()) == Some(batch.leader_epoch);
+        if self.outer_batches(state)?.iter().all(agrees) {
+            state.epochs = stored;
+            return Ok(());
+        }
+        let path = self.dir.join(epochs::FILE_NAME);
+        tracing::warn!(event = "epochs_unreadable", path = %path.display(), "the leader epoch checkpoint is missing, corrupt or stale; rebuilding it from the log");
+        state.epochs.clear();
+        for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
+            segment.scan(&self.shared)?.headers(0, |header, _| {
+                state.epochs.assign(header.leader_epoch, header.base_offset);
+                true
+            })?;
+        }
+        state.epochs_dirty = true;
+        Ok(())
+    }
+
+    /// `None` if the file is missing or malformed.
+    fn read_epochs(&self) -> Result<Option<LeaderEpochs>, FileError> {
+        let path = self.dir.join(epochs::FILE_NAME);
+        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+            return Ok(None);
+        };
+        let failed = |e| FileError::new("read", &path, e);
+        let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
+        let bytes = read_up_to(&*file, 0, len).map_err(failed)?;
+        Ok(std::str::from_utf8(&bytes)
+            .ok()
+            .and_then(LeaderEpochs::decode))
+    }
+
+    /// The first and the last batch, as far as they have records at or above the log start.
+    fn outer_batches(&self, state: &mut State) -> Result<Vec<Header>, FileError> {
+        let shared = &*self.shared;
+        let (mut first, mut last) = (None, None);
+        if let Some(segment) = state.segments.iter_mut().find(|segment| segment.size > 0) {
+            segment.scan(shared)?.headers(0, |header, _| {
+                first = Some(*header);
+                false
+            })?;
+        }
+        if let Some(segment) = state.segments.iter_mut().rfind(|segment| segment.size > 0) {
+            let size = segment.size;
+            let indexed = segment
+                .offsets
+                .last_where(&*shared.env.disk, |entry| u64::from(entry.position) < size)?;
+            let from = indexed.map_or(0, |entry| u64::from(entry.position));
+            segment.scan(shared)?.headers(from, |header, _| {
+                last = Some(*header);
+                true
+            })?;
+        }
+        let is_in_log = |batch: &Header| batch.next_offset() > state.log_start;
+        Ok([first, last]
+            .into_iter()
+            .flatten()
+            .filter(is_in_log)
+            .collect())
+    }
+}
