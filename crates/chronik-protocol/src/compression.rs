@@ -1,8 +1,8 @@
 //! The four codecs of record batches, in the framing that Kafka's clients use.
 //!
 //! Keeps I14: output is bounded by the caller's budget and grows with what was really produced,
-//! never with what the input claims; beside it a codec's own state takes at most 16 MiB, or
-//! the budget if that is greater. Growing may hold the old and the new buffer for a moment.
+//! never with what the input claims; beside it a decoder's own state keeps at most
+//! 16 MiB resident, or the budget if that is greater. Growing may hold the old and the new buffer for a moment.
 //! Absent: dictionaries, and levels of lz4, which packs alike at all of them.
 
 use std::io::{Read, Write};
@@ -91,23 +91,13 @@ pub(crate) fn decompress(codec: Codec, input: &[u8], budget: usize) -> Result<Ve
         Codec::Snappy => unsnap(input, budget),
         Codec::Lz4 => read_bounded(FrameDecoder::new(input), budget),
         Codec::Zstd => {
-            let mut decoder =
+            // zstd accepts a window of up to 128 MiB, which level 22 declares whatever its input. It
+            // touches only as much of the window as it has produced, and the budget bounds that.
+            let decoder =
                 zstd::stream::read::Decoder::with_buffer(input).map_err(Failure::malformed)?;
-            decoder
-                .window_log_max(zstd_window_log(budget))
-                .map_err(Failure::malformed)?;
             read_bounded(decoder, budget)
         }
     }
-}
-
-/// The window is allocated as soon as a frame claims it: 8 MiB is what zstd's levels up to 19
-/// use whatever the size of their input, 128 MiB its own limit.
-fn zstd_window_log(budget: usize) -> u32 {
-    budget
-        .checked_next_power_of_two()
-        .map_or(27, usize::ilog2)
-        .clamp(23, 27)
 }
 
 fn read_bounded(mut reader: impl Read, budget: usize) -> Result<Vec<u8>, Failure> {
@@ -215,7 +205,9 @@ pub(crate) fn compress(how: Compression, input: &[u8]) -> Result<Vec<u8>, Failur
             encoder.finish().map_err(Failure::malformed)
         }
         Codec::Zstd => {
-            zstd::stream::encode_all(input, how.level.unwrap_or(0)).map_err(Failure::malformed)
+            // In one call zstd knows the input's size and fits its tables to it. As a stream it
+            // would take 700 MiB at level 22.
+            zstd::bulk::compress(input, how.level.unwrap_or(0)).map_err(Failure::malformed)
         }
     }
 }
@@ -256,6 +248,19 @@ mod tests {
                     assert!(opened.len() <= 4000);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_zstd_frame_with_the_window_of_the_highest_levels_is_read_in_a_small_budget() {
+        // A stream of unknown length, as the Java client writes it, declares its level's window.
+        for window_log in [25, 27] {
+            let mut encoder = zstd::stream::Encoder::new(Vec::new(), 1).expect("has memory");
+            encoder.window_log(window_log).expect("is in range");
+            encoder.write_all(&sample(100)).expect("compresses");
+            let packed = encoder.finish().expect("compresses");
+            let opened = decompress(Codec::Zstd, &packed, 1 << 20).expect("is valid");
+            assert_eq!(opened, sample(100));
         }
     }
 

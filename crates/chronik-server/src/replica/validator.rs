@@ -2,7 +2,8 @@
 //!
 //! Header, CRC, counts and timestamps are always checked, and uncompressed records are checked in
 //! the same pass. A compressed batch is decompressed only if the topic's configuration depends on
-//! its records or names another codec. Keeps I14: nothing is allocated by a size that a batch claims.
+//! its records or names another codec, or if its max timestamp is missing.
+//! Keeps I14: nothing is allocated by a size that a batch claims.
 
 mod allowance;
 mod decompression_budget;
@@ -10,8 +11,8 @@ mod record_errors;
 
 use bytes::Bytes;
 use chronik_protocol::{
-    BatchError, BatchInfo, BatchLimits, Codec, Compression, RecordFacts, inspect_records,
-    recompress, validate,
+    BatchError, BatchInfo, BatchLimits, Codec, Compression, RecordFacts, TimestampType,
+    inspect_records, recompress, set_max_timestamp, validate,
 };
 use chronik_replication::Acks;
 use chronik_types::{PartitionId, TopicId};
@@ -165,7 +166,10 @@ impl BatchValidator<'_> {
             });
             return packed.map(|(facts, batch)| (batch, Some(facts)));
         }
-        let must_decompress = self.rules.keys_required || self.rules.limits_timestamps();
+        // sarama before 1.45.1 leaves the max timestamp at -1.
+        let lacks_max_timestamp = info.header.max_timestamp < info.header.base_timestamp;
+        let must_decompress =
+            self.rules.keys_required || self.rules.limits_timestamps() || lacks_max_timestamp;
         let facts = match info.records {
             None if must_decompress => {
                 let seen = self.within(|budget| Ok((inspect_records(records, budget)?, ())))?;
@@ -173,7 +177,20 @@ impl BatchValidator<'_> {
             }
             seen => seen,
         };
-        Ok((records.clone(), facts))
+        // Retention, compaction and lookup by time trust the header, so correct it as Kafka does.
+        let batch = match facts {
+            Some(facts) if facts.max_timestamp != info.header.max_timestamp => {
+                let mut corrected = records.to_vec();
+                set_max_timestamp(
+                    &mut corrected,
+                    TimestampType::CreateTime,
+                    facts.max_timestamp,
+                );
+                corrected.into()
+            }
+            _ => records.clone(),
+        };
+        Ok((batch, facts))
     }
 
     /// Opens a batch in the node's room, at its request's expense: a failure costs all that it

@@ -1,6 +1,6 @@
 //! Judging batches: what one request may cost.
 
-use chronik_protocol::BatchBuilder;
+use chronik_protocol::{BatchBuilder, TimestampType, set_max_timestamp};
 use chronik_types::{TopicName, Uuid};
 
 use super::*;
@@ -16,12 +16,21 @@ fn keyless(records: usize, value: usize) -> Bytes {
     builder.build().expect("builds")
 }
 
-/// How a request ends for each of its batches.
+/// Why each batch of a request to a compacted topic is rejected.
 fn check(allowance: &Allowance, batches: &[Bytes]) -> Vec<Rejected> {
+    let refused = |records| validated(&rules(), allowance, records).expect_err("has no keys");
+    batches.iter().map(refused).collect()
+}
+
+fn validated(
+    rules: &ProduceConfig,
+    allowance: &Allowance,
+    records: &Bytes,
+) -> Result<Bytes, Rejected> {
     let budget = DecompressionBudget::new(32 << 20);
-    let (rules, topic) = (rules(), TopicName::new("t").expect("is a name"));
+    let topic = TopicName::new("t").expect("is a name");
     let validator = BatchValidator {
-        rules: &rules,
+        rules,
         budget: &budget,
         allowance,
         partition: PartitionName {
@@ -30,15 +39,14 @@ fn check(allowance: &Allowance, batches: &[Bytes]) -> Vec<Rejected> {
         },
         now: 1,
     };
-    let request = |records: &Bytes| AppendRequest {
+    let request = AppendRequest {
         topic: TopicId::new(Uuid::from_bytes([7; 16])),
         partition: PartitionId::new(0),
         acks: Acks::All,
         version: 9,
         records: records.clone(),
     };
-    let refused = |records| validator.check(&request(records)).expect_err("has no keys");
-    batches.iter().map(refused).collect()
+    validator.check(&request)
 }
 
 fn named(refused: &[Rejected]) -> Vec<usize> {
@@ -68,4 +76,23 @@ fn a_request_opens_64_mib_of_batches_and_its_others_may_be_sent_again() {
 fn a_batch_that_is_large_when_opened_is_not_opened_for_blame() {
     let refused = check(&Allowance::new(0), &[keyless(3, 1 << 20), keyless(3, 1)]);
     assert_eq!(named(&refused), [0, 3]);
+}
+
+#[test]
+fn a_missing_max_timestamp_is_filled_in_with_every_codec() {
+    for codec in Codec::ALL {
+        let mut builder = BatchBuilder::new(codec);
+        for timestamp in [500, 900, 700] {
+            builder.push(timestamp, None, Some(b"v"), &[]).unwrap();
+        }
+        let correct = builder.build().unwrap();
+        let mut sent = correct.to_vec();
+        set_max_timestamp(&mut sent, TimestampType::CreateTime, -1);
+        let config = ProduceConfig {
+            keys_required: false,
+            ..rules()
+        };
+        let stored = validated(&config, &Allowance::new(0), &sent.into());
+        assert_eq!(stored.unwrap(), correct, "{codec:?}");
+    }
 }
