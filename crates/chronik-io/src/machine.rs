@@ -14,7 +14,7 @@ pub fn host_name() -> String {
     }
 }
 
-/// Bytes of main memory, where the system tells.
+/// Bytes of memory that this process may use: the machine's, or its cgroup's limit if that is lower.
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
@@ -23,7 +23,34 @@ pub fn memory_bytes() -> Option<u64> {
         clippy::useless_conversion,
         reason = "the field's width depends on the platform"
     )]
-    Some(u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit)))
+    let machine = u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit));
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limit = cgroup_memory_limit(&cgroups, "/sys/fs/cgroup".as_ref());
+    Some(limit.map_or(machine, |limit| limit.min(machine)))
+}
+
+/// The lowest limit of the cgroups in `cgroups` (the text of `/proc/self/cgroup`) and their parents.
+/// In a container the mount's root is often the container's own cgroup, and the path does not exist.
+#[cfg(target_os = "linux")]
+fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
+    let lowest = |line: &str| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (mount.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (mount.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let levels = std::path::Path::new(path.trim_start_matches('/')).ancestors();
+        let limits =
+            levels.filter_map(|level| std::fs::read_to_string(root.join(level).join(file)).ok());
+        // Without a limit the file says `max`.
+        limits
+            .filter_map(|text| text.trim().parse::<u64>().ok())
+            .min()
+    };
+    cgroups.lines().filter_map(lowest).min()
 }
 
 /// Bytes of main memory, where the system tells.
@@ -69,4 +96,30 @@ pub fn is_too_many_open_files(error: &std::io::Error) -> bool {
 pub fn is_device_error(error: &std::io::Error) -> bool {
     use rustix::io::Errno;
     Errno::from_io_error(error) == Some(Errno::IO)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_limit_is_the_lowest_of_the_cgroup_and_its_parents() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("pod/app/memory.max", "max\n"),
+            ("pod/memory.max", "134217728\n"),
+            ("memory/memory.limit_in_bytes", "268435456\n"),
+        ] {
+            let file = mount.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        }
+        let limit = |cgroups| cgroup_memory_limit(cgroups, mount.path());
+        assert_eq!(limit("0::/pod/app\n"), Some(128 << 20));
+        assert_eq!(
+            limit("4:memory:/docker/abc\n1:cpu:/pod\n0::/\n"),
+            Some(256 << 20)
+        );
+        assert_eq!(limit("0::/other\n"), None);
+    }
 }

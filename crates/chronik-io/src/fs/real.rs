@@ -132,8 +132,9 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, path: &Path) -> IoFuture<()> {
         let path = path.to_path_buf();
-        self.pool
-            .run(Urgency::Background, move || sync_directory(&path, false))
+        self.pool.run(Urgency::Background, move || {
+            sync_directory(&open_directory(&path)?)
+        })
     }
 
     #[cfg(target_os = "linux")]
@@ -383,15 +384,15 @@ fn sync_data(fd: impl AsFd) -> io::Result<()> {
     Ok(retry_on_intr(|| rustix::fs::fcntl_fullfsync(&fd))?)
 }
 
-/// With `whole_filesystem`, the names in all its directories.
-fn sync_directory(path: &Path, whole_filesystem: bool) -> io::Result<()> {
+fn open_directory(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let fd = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?;
-    #[cfg(target_os = "linux")]
-    if whole_filesystem {
-        sync_filesystem(fd.as_fd())?;
-    }
-    Ok(retry_on_intr(|| rustix::fs::fsync(fd.as_fd()))?)
+    Ok(retry_on_intr(|| {
+        rustix::fs::open(path, flags, Mode::empty())
+    })?)
+}
+
+fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
+    Ok(retry_on_intr(|| rustix::fs::fsync(fd))?)
 }
 
 /// Makes files durable that all lie on one filesystem.
@@ -407,7 +408,9 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
         return fds().try_for_each(|fd| sync_data(fd?));
     }
     let first = fds().next().ok_or_else(no_descriptor)??;
-    sync_filesystem(first)?;
+    if !sync_filesystem(first)? {
+        return fds().try_for_each(|fd| sync_data(fd?));
+    }
     // Its result says nothing of single files (and before Linux 5.8 nothing at all).
     fds().try_for_each(|fd| check_written_back(fd?))?;
     // XFS may leave the device's cache alone when its log has nothing new; this one does not.
@@ -415,10 +418,21 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
 }
 
 /// The first call may tell of what another program failed to write; the second tells of this time.
+/// False where the system has no `syncfs`.
 #[cfg(target_os = "linux")]
-fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<()> {
+fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
     let sync = || retry_on_intr(|| rustix::fs::syncfs(on));
-    Ok(sync().or_else(|_| sync())?)
+    match sync().or_else(|_| sync()).map_err(io::Error::from) {
+        Err(error) if is_unsupported(&error) => Ok(false),
+        done => done.map(|()| true),
+    }
+}
+
+/// Whether a sandbox (gVisor, seccomp) or the filesystem lacks the system call.
+#[cfg(target_os = "linux")]
+fn is_unsupported(error: &io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    matches!(errno, Some(Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM))
 }
 
 /// An error if writing the file's pages back has failed since anybody asked through this
@@ -437,6 +451,7 @@ fn check_written_back(fd: BorrowedFd<'_>) -> io::Result<()> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if is_unsupported(&error) => return sync_data(fd),
             done => return done,
         }
     }
@@ -448,17 +463,17 @@ fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     let is_many = dirs.len() >= MANY;
     let (mut missing, mut is_synced) = (Vec::new(), false);
     for dir in dirs {
-        // One `fsync` of a directory tells what a journal that was given up would not.
-        let done = match is_many && is_synced {
+        let done = match is_synced {
             true => std::fs::metadata(&dir).map(drop),
-            false => sync_directory(&dir, is_many),
+            false => open_directory(&dir).and_then(|fd| {
+                is_synced = is_many && sync_filesystem(fd.as_fd())?;
+                // Also after `syncfs`: only this reports a filesystem journal that was aborted.
+                sync_directory(&fd)
+            }),
         };
         match done {
             Err(error) if error.kind() == io::ErrorKind::NotFound => missing.push(dir),
-            done => {
-                done?;
-                is_synced = true;
-            }
+            done => done?,
         }
     }
     Ok(missing)

@@ -87,7 +87,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
 }
 
 fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
-    if let Some(kind @ ("tmpfs" | "ramfs" | "nfs" | "overlay" | "fuse" | "cifs" | "9p")) =
+    if let Some(kind @ ("tmpfs" | "ramfs" | "nfs" | "overlayfs" | "fuse" | "smb" | "9p")) =
         env.disk.kind(&data_dir.path)
     {
         tracing::warn!(

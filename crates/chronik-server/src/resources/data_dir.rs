@@ -23,6 +23,16 @@ use tokio::sync::watch;
 pub const DISK_FORMAT: u32 = 1;
 
 const FILE: &str = "meta.properties";
+/// What filesystems, storage servers and desktops put into a directory that is otherwise empty.
+const OF_THE_SYSTEM: [&str; 7] = [
+    "lost+found",
+    ".snapshot",
+    ".snapshots",
+    ".zfs",
+    ".DS_Store",
+    ".gitkeep",
+    ".keep",
+];
 const FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// An open data directory, held by its lock.
@@ -141,7 +151,9 @@ impl DataDir {
             return Ok(Self::new(path, node, directory_id, membership, lock));
         }
         let entries = disk.list(path).map_err(io("list"))?;
-        let ours = |name: &str| matches!(name, ".lock" | "lost+found" | "meta.properties.tmp");
+        let ours = |name: &str| {
+            matches!(name, ".lock" | "meta.properties.tmp") || OF_THE_SYSTEM.contains(&name)
+        };
         if let Some(stranger) = entries.into_iter().find(|entry| !ours(&entry.name)) {
             return Err(DataDirError::Foreign(path.to_owned(), stranger.name));
         }

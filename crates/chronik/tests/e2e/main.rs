@@ -7,6 +7,7 @@ mod cluster;
 mod compact;
 mod config;
 mod configs;
+mod containers;
 mod disk;
 mod every_version;
 mod filesystem;
