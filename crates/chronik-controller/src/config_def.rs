@@ -291,7 +291,7 @@ const REASONS: &[(&str, &str)] = &[
     ("txn", "transactions are not supported yet"),
     (
         "units",
-        "use the equivalent setting in milliseconds (.ms); `chronik config import` converts it",
+        "use the equivalent setting in milliseconds (.ms); this form is an alias only in the settings that a node starts with",
     ),
 ];
 

@@ -234,7 +234,7 @@ fn compacted(compaction: &CompactionState) -> String {
         (None, Some(last)) => rfc3339(last.as_millis()),
         // The node remembers runs since its start, and the log how far they came.
         (None, None) if compaction.upto > Offset::ZERO => {
-            format!("up to offset {}", compaction.upto)
+            format!("below offset {}", compaction.upto)
         }
         (None, None) => "never".to_owned(),
     }
@@ -242,7 +242,7 @@ fn compacted(compaction: &CompactionState) -> String {
 
 /// What goes, and when.
 fn deleted_next(next: &NextDeletion) -> String {
-    let what = format!("{} up to offset {}", size(next.bytes), next.upto);
+    let what = format!("{} below offset {}", size(next.bytes), next.upto);
     let due = next.due.map(|due| rfc3339(due.as_millis()));
     let after = next.after_bytes.map(size);
     match (due, after) {
@@ -369,7 +369,7 @@ mod tests {
             topic orders
               chronik.durability=quorum-fsync (default)
             PARTITION  LEADER  REPLICAS  ISR  START OFFSET  END OFFSET       SIZE  DIRTY            LAST COMPACTION           NEXT DELETION
-                    0       1  1,2       1               5        1205  120.5 KiB  25% of 97.6 KiB  2026-01-01T00:00:00.000Z  48.8 KiB up to offset 600, at 2026-01-02T00:00:00.000Z or after 2.0 KiB more
+                    0       1  1,2       1               5        1205  120.5 KiB  25% of 97.6 KiB  2026-01-01T00:00:00.000Z  48.8 KiB below offset 600, at 2026-01-02T00:00:00.000Z or after 2.0 KiB more
                     1       -  1,2       1               -           -          -  -                -                         -"#]].assert_eq(&topic.text());
     }
 
