@@ -15,7 +15,6 @@ mod append;
 mod change;
 mod checkpoint;
 mod compact;
-mod load_epochs;
 mod read;
 mod recover;
 mod retention;

@@ -6,6 +6,8 @@
 //! Reads a bounded amount: the tail of one segment behind its last index entry, and the batches
 //! since the last producer snapshot.
 
+mod leader_epochs;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -5,11 +5,11 @@
 
 use chronik_io::fs::{OpenMode, read_up_to};
 
-use super::{PartitionLog, State};
 use crate::batch::Header;
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::FileError;
 use crate::index::open_if_there;
+use crate::log::{PartitionLog, State};
 
 impl PartitionLog {
     pub(super) fn load_epochs(&self, state: &mut State) -> Result<(), FileError> {
