@@ -197,6 +197,9 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
     if let Err(reason) = &result {
         println!("--- the end of target/verify/{}.log", stage.name);
         println!("{}", tail(&log, 80));
+        for line in text.lines().filter(|line| line.contains(" ... FAILED")) {
+            println!("--- {line}");
+        }
         println!("--- {reason}");
     }
     let _ = stdout.flush();
