@@ -81,7 +81,7 @@ pub struct LogManagerOptions {
     pub journal_frame_bytes_max: usize,
     /// Journaled bytes after which a checkpoint begins.
     pub checkpoint_bytes: u64,
-    /// Bytes waiting for the journal beyond which [`crate::LogManager::room`] waits.
+    /// Bytes waiting for the journal beyond which [`crate::LogManager::wait_for_journal_space`] waits.
     pub pending_bytes_max: u64,
     /// Without work for this long, a frame is written that covers the last window.
     pub idle_cover: Duration,

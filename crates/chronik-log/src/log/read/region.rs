@@ -41,7 +41,7 @@ pub struct FileRegion {
 }
 
 impl FileRegion {
-    /// The file and the position of the first byte in it, while it [is good](Self::is_good).
+    /// The file and the position of the first byte in it, while it [is good](Self::is_valid).
     #[must_use]
     pub fn place(&self) -> (&dyn File, u64) {
         (&*self.file, self.position)
