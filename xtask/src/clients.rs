@@ -106,7 +106,7 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
         }
         Broker::Built | Broker::Cluster => {
             run_logged(&mut build_tested(), log, BUILD_MAX)?;
-            let data = target().join(format!("clients/data-{}", std::process::id()));
+            let data = scratch("data", log);
             create_dir(&data)?;
             let driven = match options.broker {
                 Broker::Cluster => on_cluster(&data, options, log),
@@ -116,6 +116,12 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
             driven
         }
     }
+}
+
+/// A folder for one run. Two stages of one process may run at a time, each with its own log.
+fn scratch(kind: &str, log: &Path) -> PathBuf {
+    let stage = log.file_stem().unwrap_or_default().display();
+    target().join(format!("clients/{kind}-{stage}-{}", std::process::id()))
 }
 
 fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
@@ -221,7 +227,7 @@ fn drive_python(
     let Some(python) = setup::clients_python() else {
         return skip(log, "clients: their Python packages are not installed");
     };
-    let work = target().join(format!("clients/work-{}", std::process::id()));
+    let work = scratch("work", log);
     create_dir(&work)?;
     // The drivers skip, by name, the tests whose program is missing; in CI none may be.
     for program in ["kcat", "java", "javac", "node"]

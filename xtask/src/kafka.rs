@@ -93,7 +93,7 @@ impl Running {
     pub(crate) fn start_for_clients(nodes: u16, set: Vec<String>) -> Result<Self, String> {
         let ports = Reserved::consecutive(2 * usize::from(nodes))?;
         let plan = Plan {
-            dir: target().join(format!("clients/kafka-run-{}", std::process::id())),
+            dir: target().join(format!("clients/kafka-run-{nodes}-{}", std::process::id())),
             port: ports[0].address.port(),
             nodes,
             hosts: Vec::new(),

@@ -25,7 +25,9 @@ pub(crate) fn cargo_on(subcommand: &str) -> Command {
     let mut cargo = cargo([subcommand, "--release", "--locked"]);
     cargo
         .args(["--manifest-path", MANIFEST, "--target-dir"])
-        .arg(folder());
+        .arg(folder())
+        // librdkafka always builds with debug information, and builds a C++ library that is not used.
+        .envs([("CFLAGS", "-g0"), ("CXXFLAGS", "-g0 -O0")]);
     cargo
 }
 

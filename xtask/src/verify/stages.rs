@@ -23,7 +23,7 @@ pub(super) struct Stage {
     pub(super) run: fn(&Run) -> Result<(), String>,
 }
 
-/// Downloads overlap the build. Then the stages that start nodes run one at a time, and those that
+/// Downloads overlap the build. Then the stages that start nodes run, and those that
 /// only compute fill the gaps at low priority. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
@@ -101,7 +101,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "clients",
         about: "the client tests that need a single node; with --full, all of them",
-        after: &["setup", "build", "test", "cluster"],
+        after: &["setup", "build", "test"],
         is_long: false,
         minutes_max: 12,
         run: |run| clients(run, false),
