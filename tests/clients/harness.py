@@ -75,7 +75,6 @@ class Context:
         self.bootstrap = bootstrap
         self.kafka_libs = kafka_libs
         self.work = work
-        self.class_archive = os.path.join(work, "kafka-tools.jsa")
         self.data_dir = data_dir
         # Whether expected text is written instead of compared.
         self.record = record
@@ -98,15 +97,8 @@ class Context:
 
     def java_machine(self, *flags):
         """The words that start a virtual machine with Kafka's classes; a class or a source file follows."""
-        shared = [f"-XX:SharedArchiveFile={self.class_archive}"] if os.path.exists(self.class_archive) else []
-        return ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", *shared,
+        return ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
                 "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *flags, "-cp", f"{self.kafka_libs}/*"]
-
-    def archive_classes(self):
-        """Saves the classes that Kafka's tools load, so that each later JVM starts faster. It is optional."""
-        tool = ["org.apache.kafka.tools.TopicCommand", "--bootstrap-server", self.bootstrap, "--describe"]
-        subprocess.run([*self.java_machine(f"-XX:ArchiveClassesAtExit={self.class_archive}"), *tool],
-                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=120, preexec_fn=die_with_parent)
 
     def java(self, main, *args, stdin=b"", seconds_max=50):
         """Runs a class of Kafka's tools, or one whose whole name is given."""

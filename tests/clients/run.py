@@ -63,8 +63,6 @@ def run_all(context, chosen, jobs):
             print(f"skip {test.name}: {reason}", flush=True)
         else:
             runnable.append(test)
-    if any("java" in test.programs for test in runnable):
-        context.archive_classes()
     failed = run_some(context, [test for test in runnable if not test.undisturbed], jobs)
     failed += run_some(context, [test for test in runnable if test.undisturbed], 1)
     for name, failure in failed:

@@ -86,7 +86,8 @@ class Session:
         self.run = uuid.uuid4().hex[:8]
         self.file = context.path("given")
         self.started = None
-        self.java = context.java_machine("-Dorg.slf4j.simpleLogger.defaultLogLevel=off")
+        self.java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+                     "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", f"{context.kafka_libs}/*"]
         self.program = subprocess.Popen(
             [*self.java, os.path.join(FOLDER, "Tools.java")], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             preexec_fn=die_with_parent)
