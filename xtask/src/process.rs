@@ -178,8 +178,15 @@ fn kill_tree(pid: u32) {
         );
         next += 1;
     }
-    for pid in doomed {
-        signal("KILL", pid);
+    for pid in &doomed {
+        signal("KILL", *pid);
+    }
+    // A killed process ends only once it is scheduled again; a zombie has no command line.
+    let is_running =
+        |pid| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
+    let end = Instant::now() + Duration::from_secs(10);
+    while doomed.iter().any(is_running) && Instant::now() < end {
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
