@@ -108,8 +108,8 @@ pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, 
     Ok(found)
 }
 
-/// Lays the environment over a node's file. Who only asks that node need not know the cluster's secret,
-/// and may not be allowed to read it.
+/// Applies the environment over a node's file. A command that only queries the node does not need the
+/// cluster secret, and may lack permission to read it.
 pub(super) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
     Ok(read_all(Some(file), Vec::new())?.config)
 }

@@ -1,7 +1,7 @@
 //! Standard output: buffered, and ending quietly when nobody reads it any more.
 //!
 //! Keeps: a closed pipe (`| head`) is no failure and prints nothing; every other failure to write
-//! is told. Lines and tables never pass a client's control characters to the terminal. Absent: colours.
+//! is reported. Lines and tables never pass a client's control characters to the terminal. Absent: colours.
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};

@@ -82,7 +82,7 @@ impl From<FetchRefused> for ReplicaFetchError {
 }
 
 impl Partition {
-    /// A follower wants records from its log's end on. They are told to `handle` from now on.
+    /// Starts replicating to a follower from its log end offset; `handle` is notified of new records.
     pub(crate) fn add_follower(
         &self,
         handle: FollowerHandle,
