@@ -13,6 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::fs::{Disk, RealDisk};
 use crate::sync::Mutex;
+use crate::waits::{Wait, WaitCause, Waits};
 
 /// The world of one node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -25,6 +26,8 @@ pub struct Env {
     pub rng: Rng,
     /// How it ends itself.
     pub exit: Exit,
+    /// What its requests are waiting for.
+    pub waits: Waits,
 }
 
 impl Env {
@@ -39,7 +42,13 @@ impl Env {
             clock: Clock::real(),
             rng: Rng::from_entropy(),
             exit,
+            waits: Waits::default(),
         }
+    }
+
+    /// Records that a request is blocked from now until the result is dropped.
+    pub fn waiting_for(&self, cause: WaitCause) -> Wait {
+        self.waits.begin(cause, self.clock.now())
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) fn env(disk: &SimDisk, exit: Exit) -> Env {
         clock: Clock::simulated(Timestamp::from_millis(1_000_000)),
         rng: Rng::seeded(7),
         exit,
+        waits: chronik_io::Waits::default(),
     }
 }
 

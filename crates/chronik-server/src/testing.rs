@@ -98,6 +98,7 @@ pub(crate) fn env() -> Env {
         rng: Rng::from_entropy(),
         // A test that fails takes the logs away under their tasks.
         exit: Exit::with(|_, _| {}),
+        waits: chronik_io::Waits::default(),
     }
 }
 

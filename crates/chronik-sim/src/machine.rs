@@ -403,6 +403,7 @@ impl Host {
                 }
                 host.enter(Life::Ended(code, reason.to_owned()));
             }),
+            waits: chronik_io::Waits::default(),
         }
     }
 

@@ -147,6 +147,7 @@ mod tests {
             clock: Clock::simulated(Timestamp::from_millis(0)),
             rng: Rng::seeded(1),
             exit: Exit::with(|_, _| {}),
+            waits: chronik_io::Waits::default(),
         };
         let options = LogManagerOptions {
             delete_step_bytes: 1000,

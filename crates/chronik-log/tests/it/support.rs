@@ -34,6 +34,7 @@ pub(crate) fn env(disk: Arc<dyn Disk>) -> Env {
         clock: Clock::simulated(Timestamp::from_millis(1_700_000_000_000)),
         rng: Rng::seeded(7),
         exit: Exit::with(|code, reason| panic!("ended with {code:?}: {reason}")),
+        waits: chronik_io::Waits::default(),
     }
 }
 

@@ -407,6 +407,7 @@ mod tests {
             rng: Rng::seeded(1),
             // A test that fails takes the log away under its tasks.
             exit: Exit::with(|_, _| {}),
+            waits: chronik_io::Waits::default(),
         };
         let member = Member {
             node_id: NODE,

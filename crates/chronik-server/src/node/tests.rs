@@ -28,6 +28,7 @@ async fn alone(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode
             // A test that fails does not listen any more.
             let _ = end.send(code);
         }),
+        waits: chronik_io::Waits::default(),
     };
     let settings = [
         ("log.dirs", dir.display().to_string()),

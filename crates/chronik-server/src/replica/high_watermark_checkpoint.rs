@@ -231,6 +231,7 @@ mod tests {
             clock: Clock::real(),
             rng: Rng::from_entropy(),
             exit: Exit::with(|_, _| {}),
+            waits: chronik_io::Waits::default(),
         };
         let read = || HighWatermarks::read(env.clone(), dir.path().to_owned(), Duration::ZERO);
         let up_to = |offset| {

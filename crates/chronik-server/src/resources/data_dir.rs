@@ -349,6 +349,7 @@ mod tests {
             clock: Clock::real(),
             rng: Rng::from_entropy(),
             exit: Exit::with(|code, reason| panic!("{code:?}: {reason}")),
+            waits: chronik_io::Waits::default(),
         };
         let dir = tempfile::tempdir().unwrap();
         let open = |node| DataDir::open(&env, dir.path(), NodeId::new(node), true);

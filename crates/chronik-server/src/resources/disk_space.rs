@@ -151,6 +151,7 @@ mod tests {
             clock: Clock::real(),
             rng: Rng::from_entropy(),
             exit: Exit::with(|_, _| {}),
+            waits: chronik_io::Waits::default(),
         };
         let space = Space {
             available: 5,

@@ -99,6 +99,7 @@ fn env() -> Env {
         clock: Clock::real(),
         rng: Rng::from_entropy(),
         exit: Exit::with(|code, reason| panic!("a node ended itself: {code:?}: {reason}")),
+        waits: chronik_io::Waits::default(),
     }
 }
 

@@ -41,6 +41,7 @@ impl Led {
             clock: Clock::simulated(Timestamp::from_millis(0)),
             rng: Rng::seeded(1),
             exit: Exit::with(|code, reason| panic!("ended with {code:?}: {reason}")),
+            waits: chronik_io::Waits::default(),
         };
         let options = LogManagerOptions {
             journal_first_file_bytes: 128 << 10,
