@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use chronik_io::ExitCode;
+use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Offset, TopicName};
 
 use super::file::{FRAMES_AT, FileHeader, JournalFile};
@@ -112,12 +112,15 @@ impl Writer {
 
     /// Writes everything that is held, as many commits as files make necessary.
     async fn write_held(&mut self) -> Result<(), FileError> {
+        let mut blocked = None;
         while !self.held.is_empty() {
             let chosen = self.choose();
             if !chosen.is_empty() {
+                blocked = None;
                 self.commit(chosen).await?;
                 continue;
             }
+            blocked.get_or_insert_with(|| self.shared.env.waiting_for(WaitCause::JournalSpace));
             let needed = self
                 .held
                 .front()
@@ -327,6 +330,11 @@ impl Writer {
         self.shared.stats.begin_window(started);
         let bytes = frames.bytes;
         let file = &self.position.file;
+        let _writing = self
+            .shared
+            .env
+            .waits
+            .begin(WaitCause::JournalWrite, started);
         file.file
             .commit(frames.out, self.position.at - before)
             .await

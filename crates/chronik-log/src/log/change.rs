@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
 use chronik_types::{Durability, Offset};
 use tokio::sync::oneshot;
@@ -151,6 +152,7 @@ impl PartitionLog {
             state.check_change()?;
             state.gate = Gate::Busy;
         }
+        let _refusing = self.shared.env.waiting_for(WaitCause::Checkpoint);
         let done = loop {
             let work = match self.begin_checkpoint(true) {
                 Ok(work) => work,
