@@ -199,21 +199,17 @@ impl Segment {
         {
             self.max_timestamp = Some((header.max_timestamp, last));
         }
-        if self.since_index > interval {
-            let position = u32::try_from(self.size).unwrap_or(u32::MAX);
-            self.offsets.push(
-                disk,
-                OffsetEntry {
-                    relative: self.relative(last),
-                    position,
-                },
-            )?;
-            self.push_time(shared)?;
-            self.since_index = 0;
-        }
-        self.since_index += header.size as u64;
+        let position = u32::try_from(self.size).unwrap_or(u32::MAX);
+        // First, because the batch is in the file even if a full disk refuses its index entries.
         self.size += header.size as u64;
-        Ok(())
+        if self.since_index <= interval {
+            self.since_index += header.size as u64;
+            return Ok(());
+        }
+        self.since_index = header.size as u64;
+        let relative = self.relative(last);
+        let pushed = self.offsets.push(disk, OffsetEntry { relative, position });
+        pushed.and(self.push_time(shared))
     }
 
     fn push_time(&mut self, shared: &Shared) -> Result<(), FileError> {

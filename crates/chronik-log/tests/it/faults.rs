@@ -343,3 +343,19 @@ async fn a_roll_leaves_the_synced_snapshot_of_its_offset_as_it_is() {
     let snapshots = files.iter().filter(|file| file.name.ends_with(".snapshot"));
     assert_eq!(snapshots.count(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_whose_index_entry_finds_no_space_is_not_overwritten() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let config = LogConfig {
+        index_interval_bytes: 1,
+        ..LogConfig::default()
+    };
+    let log = manager.create(key("t", 0), Durability::QuorumMemory, config);
+    let log = log.unwrap();
+    world.disk.inject("*.index", Fault::ShortWrite);
+    let appended: usize = (0..1100).map(|_| write(&log, 1, b"value").bytes).sum();
+    assert_eq!(log.size_bytes(), appended as u64);
+    assert_eq!(read_all(&log).len(), appended);
+}
