@@ -4,6 +4,10 @@
 //! Whoever reads on where a read ended is found by a mark instead of the index: one `pread` for a
 //! consumer that catches up. A read that may wait for the disk asks for what comes next as well.
 //! Much that is in memory need not be read at all: see `region`.
+//!
+//! Compaction leaves empty batches, from which followers learn leader epochs and producer state.
+//! Reads for consumers omit them, because kafka-go fails on two in a row. Only an empty batch at
+//! the end of the range is returned, by itself, so that the consumer's position reaches the end.
 
 pub(super) mod region;
 
@@ -84,6 +88,16 @@ struct Wanted {
     at_least_one: bool,
     /// Whether it may wait for the disk.
     may_wait: bool,
+    omits_empty_batches: bool,
+}
+
+impl Wanted {
+    /// Whether a read from the offset `from` starts with this batch or an earlier one.
+    fn starts_by(self, header: &Header, from: Offset) -> bool {
+        let is_omitted =
+            self.omits_empty_batches && header.count == 0 && header.next_offset() < self.upto;
+        header.next_offset() > from && !is_omitted
+    }
 }
 
 /// Why there is nothing to return.
@@ -125,7 +139,30 @@ impl PartitionLog {
             upto,
             at_least_one,
             may_wait: true,
+            omits_empty_batches: false,
         };
+        self.read_waiting(from, wanted)
+    }
+
+    /// [`Self::read`] without the empty batches that compaction leaves.
+    pub fn read_for_consumer(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        upto: Offset,
+        at_least_one: bool,
+    ) -> Result<LogRead, ReadError> {
+        let wanted = Wanted {
+            bytes_max,
+            upto,
+            at_least_one,
+            may_wait: true,
+            omits_empty_batches: true,
+        };
+        self.read_waiting(from, wanted)
+    }
+
+    fn read_waiting(&self, from: Offset, wanted: Wanted) -> Result<LogRead, ReadError> {
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(read),
             Err(Missed::Failed(error)) => Err(error),
@@ -135,8 +172,8 @@ impl PartitionLog {
         }
     }
 
-    /// [`Self::read`] if all of it is in memory, else `None`: it is to be read where waiting for the
-    /// disk delays nobody.
+    /// [`Self::read_for_consumer`] if all of it is in the page cache. After `None` the caller reads
+    /// on a thread that may block.
     pub fn read_resident(
         &self,
         from: Offset,
@@ -149,6 +186,7 @@ impl PartitionLog {
             upto,
             at_least_one,
             may_wait: false,
+            omits_empty_batches: true,
         };
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(Some(read)),
@@ -201,6 +239,9 @@ impl PartitionLog {
                 }
             }
             match (read?, next_base) {
+                (Some((read, _)), _) if wanted.omits_empty_batches => {
+                    return Ok(without_empty_batches(read));
+                }
                 (Some((read, _)), _) => return Ok(read),
                 (None, Some(next)) if next < wanted.upto => from = next,
                 (None, _) => return Ok(LogRead::nothing(from)),
@@ -283,7 +324,7 @@ impl PartitionLog {
             let mut at = 0;
             let first = loop {
                 match Header::parse(&bytes[at..]) {
-                    Some(header) if header.next_offset() > from => break Some(header),
+                    Some(header) if wanted.starts_by(&header, from) => break Some(header),
                     Some(header) => {
                         at += header.size;
                         if at > bytes.len() {
@@ -385,6 +426,23 @@ fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> 
     }
     LogRead {
         batches: bytes.slice(..end),
+        next_offset,
+    }
+}
+
+/// Removes the empty batches behind the first batch. Copies only if there are any.
+fn without_empty_batches(read: LogRead) -> LogRead {
+    let is_kept = |(at, header): &(usize, Header)| *at == 0 || header.count > 0;
+    if headers(&read.batches).all(|batch| is_kept(&batch)) {
+        return read;
+    }
+    let (mut kept, mut next_offset) = (Vec::new(), read.next_offset);
+    for (at, header) in headers(&read.batches).filter(is_kept) {
+        kept.extend_from_slice(&read.batches[at..at + header.size]);
+        next_offset = header.next_offset();
+    }
+    LogRead {
+        batches: kept.into(),
         next_offset,
     }
 }

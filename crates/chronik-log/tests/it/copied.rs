@@ -1,5 +1,6 @@
 //! Copies of compacted logs: what a follower makes of the gaps.
 
+use chronik_protocol::{BatchIter, without_records};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
 use crate::compact::{by_hand, clean, compacted, fill};
@@ -46,4 +47,35 @@ async fn a_copy_that_begins_with_a_gap_keeps_its_start_and_can_be_cut_in_the_gap
         assert_eq!(read_all(&log), at(50, 1));
         manager.close().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn consumers_are_sent_an_empty_batch_only_alone_at_the_end_of_the_log() {
+    let (_world, manager, log) = RealWorld::with_log(Durability::QuorumFsync, compacted()).await;
+    let mut batches = Vec::new();
+    for (n, has_records) in (0..).zip([true, false, false].repeat(3)) {
+        let batch = placed(batch(2, &vec![7; 100 << 10], 5, None), n * 2, 0);
+        batches.extend_from_slice(&match has_records {
+            true => batch,
+            false => without_records(&batch).unwrap(),
+        });
+    }
+    log.append_as_follower(NOW, batches.clone().into()).unwrap();
+    let end = log.offsets().log_end;
+    let bases = |bytes: &[u8]| -> Vec<i64> {
+        let batches = BatchIter::new(bytes).map(Result::unwrap);
+        batches.map(|(_, header)| header.base_offset).collect()
+    };
+    let read = |from, bytes_max| {
+        let read = log.read_for_consumer(Offset::new(from), bytes_max, end, true);
+        bases(&read.unwrap().batches)
+    };
+    assert_eq!(read(0, 1 << 20), [0, 6, 12]);
+    assert_eq!(read(2, 1 << 20), [6, 12]);
+    assert_eq!(read(2, 1), [6]);
+    assert_eq!(read(14, 1 << 20), [16]);
+    let region = log.read_zero_copy(Offset::ZERO, 1 << 20, end).unwrap();
+    assert_eq!(bases(&region.read(1 << 20).unwrap()), [0]);
+    assert_eq!(read_all(&log), batches, "followers get every batch");
+    manager.close().await.unwrap();
 }

@@ -6,7 +6,8 @@
 //! - Data of an aborted transaction goes at once; a marker stays until a pass finds none of its
 //!   data, and then until a delete horizon.
 //! - A batch that loses all its records goes too, unless it is the last of a producer with state
-//!   (I7), the first of a leader epoch (I2), or ends where this round ends: those stay without records.
+//!   (I7), the first of a leader epoch (I2), or ends where this round ends: those stay without records,
+//!   and reads for consumers omit them.
 //!
 //! Keeps I11: the order of batches and every offset stay as they are.
 
@@ -53,8 +54,8 @@ pub(super) struct Filter {
     pub(super) upto: Offset,
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
-    /// Where leader epochs begin. Who copies the log learns that from its batches alone, and tells by it
-    /// where the logs of others part once it leads.
+    /// Where leader epochs begin. A follower learns that from the batches alone, and needs it as a
+    /// leader to find where other replicas diverge.
     pub(super) epoch_starts: BTreeSet<Offset>,
     /// Wall clock, in ms.
     pub(super) now: i64,

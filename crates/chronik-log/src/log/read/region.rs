@@ -143,7 +143,7 @@ impl Drop for Ticket {
 
 impl PartitionLog {
     /// Lends whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
-    /// batches that end below `upto` (exclusive). `None` means that they are to be [read](Self::read):
+    /// batches that end below `upto` (exclusive). `None` means that they are to be [read](Self::read_for_consumer):
     /// they are below 64 KiB, not in memory, just behind a checkpoint, too many loans are out, or
     /// anything is wrong. Does not wait for their pages.
     #[must_use]
@@ -219,7 +219,9 @@ impl Place {
                 position += header.size as u64;
                 continue;
             }
-            if len + header.size > bytes_max || header.next_offset() > upto.min(self.end) {
+            // Consumers are not sent empty batches, and a region cannot leave one out.
+            let is_outside = len + header.size > bytes_max || header.count == 0;
+            if is_outside || header.next_offset() > upto.min(self.end) {
                 break;
             }
             len += header.size;

@@ -84,7 +84,9 @@ impl Partition {
         if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
             return Ok(Records::ZeroCopy(region));
         }
-        let read = self.log.read(from, max_bytes, upto, at_least_one)?;
+        let read = self
+            .log
+            .read_for_consumer(from, max_bytes, upto, at_least_one)?;
         Ok(Records::Copied(read.batches))
     }
 
@@ -106,7 +108,8 @@ impl Partition {
             Some(read) => read,
             None => {
                 let log = Arc::clone(&self.log);
-                task::blocking(move || log.read(from, max_bytes, upto, at_least_one)).await?
+                task::blocking(move || log.read_for_consumer(from, max_bytes, upto, at_least_one))
+                    .await?
             }
         };
         Ok(Records::Copied(read.batches))
