@@ -95,6 +95,11 @@ impl Connection {
         Self::connect_with(addr, ConnectionOptions::default()).await
     }
 
+    /// Whether both are handles to the same socket.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Connects to `host:port`.
     pub async fn connect_with(addr: &str, options: ConnectionOptions) -> Result<Self, ClientError> {
         let failed = |kind, message| ClientError::Connect {

@@ -56,6 +56,8 @@ pub(crate) struct State {
     pub(crate) stopped_leader: Option<(usize, u16)>,
     pub(crate) connections: usize,
     pub(crate) requests: Vec<ApiKey>,
+    /// Whether a producer without state may start at a sequence other than 0.
+    pub(crate) accepts_any_first_sequence: bool,
     next_producer_id: i64,
     sequences: BTreeMap<(i64, String, i32), Vec<Sequenced>>,
 }
@@ -289,7 +291,8 @@ impl State {
                 return Ok(*offset);
             }
             let expected = known.last().map_or(0, |(first, count, _)| first + count);
-            if header.base_sequence != expected {
+            let is_free = known.is_empty() && self.accepts_any_first_sequence;
+            if header.base_sequence != expected && !is_free {
                 return Err(ErrorCode::OutOfOrderSequenceNumber.code());
             }
             known.push((header.base_sequence, header.count, offset));

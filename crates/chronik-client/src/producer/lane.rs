@@ -8,6 +8,8 @@
 //! Answers are looked at from the front of the window only. Keeps, with idempotence: a batch keeps
 //! its sequence number through all tries; once one has failed for good the numbers after it can
 //! never be accepted, so everything behind it fails too and the lane goes on with a new id.
+//! All batches in flight use one connection: a broker without state for the producer accepts any
+//! sequence, so a batch must not overtake an earlier one.
 
 use std::collections::VecDeque;
 use std::future::{Future, ready};
@@ -23,8 +25,8 @@ use chronik_types::{ErrorCode, Instant, Offset, PartitionId, Sequence, Timestamp
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::{Acks, Core, Delivered, Queued, SendError};
-use crate::ClientError;
 use crate::client::ProducerIdentity;
+use crate::{ClientError, Connection};
 
 /// The last version of Produce that names topics by their names.
 const LAST_WITH_NAMES: i16 = 12;
@@ -55,6 +57,8 @@ pub(super) struct Lane {
     /// The record that did not fit into the last batch.
     held: Option<Queued>,
     window: VecDeque<Flight>,
+    /// The connection that the newest batch in the window was sent on, if it was sent.
+    connection: Option<Connection>,
     identity: Option<ProducerIdentity>,
     sequence: Sequence,
     backoff: Duration,
@@ -73,6 +77,7 @@ impl Lane {
             records,
             held: None,
             window: VecDeque::new(),
+            connection: None,
             identity: core.identity,
             sequence: Sequence::new(0),
             backoff: core.client.backoff().min,
@@ -208,8 +213,18 @@ impl Lane {
     }
 
     async fn try_transmit(&mut self, batch: &Bytes) -> Result<Answer, ClientError> {
+        let previous = self.connection.take();
         let leader = self.core.client.leader(&self.topic, self.partition).await?;
         let connection = self.core.pool.get(&leader.addr).await?;
+        let is_in_order =
+            self.window.is_empty() || previous.is_some_and(|used| used.is_same(&connection));
+        if self.core.options.idempotent && !is_in_order {
+            return Err(ClientError::Connect {
+                addr: leader.addr,
+                kind: std::io::ErrorKind::ConnectionReset,
+                message: "an earlier batch was not sent on this connection".to_owned(),
+            });
+        }
         let max = if leader.topic_id.is_some() {
             i16::MAX
         } else {
@@ -240,6 +255,7 @@ impl Lane {
             }))));
         }
         let answer = connection.send(&request, version);
+        self.connection = Some(connection);
         let subject = format!("{}-{partition}", self.topic);
         Ok(Box::pin(async move {
             judge(&subject, partition, answer.await?)

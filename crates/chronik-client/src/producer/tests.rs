@@ -129,6 +129,19 @@ async fn an_idempotent_producer_writes_once_and_in_order_through_any_retriable_f
 }
 
 #[tokio::test]
+async fn a_batch_does_not_overtake_an_earlier_one_that_could_not_be_sent() {
+    let fake = Fake::start(&[("t", 1)]).await;
+    fake.lock().accepts_any_first_sequence = true;
+    let producer = Producer::new(client(&fake).await, options()).await.unwrap();
+    fake.fail(ApiKey::Produce, [Fault::Lost]);
+    // The producer's first connection works; the second, for the retry, does not.
+    fake.fail(ApiKey::ApiVersions, [Fault::Nothing, Fault::Lost]);
+    let results = send(&producer, 5).await;
+    assert_eq!(fake.values("t", 0), numbers(5));
+    assert_eq!(offsets(&results), [0, 1, 2, 3, 4]);
+}
+
+#[tokio::test]
 async fn a_final_refusal_fails_what_is_behind_it_in_flight_and_the_next_record_starts_over() {
     let fake = Fake::start(&[("t", 1)]).await;
     fake.fail(ApiKey::Produce, [Fault::Code(ErrorCode::MessageTooLarge)]);
