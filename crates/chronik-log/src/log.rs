@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_io::fs::File;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
-    Durability, LeaderEpoch, Offset, PartitionId, TopicId, TopicName, TopicPartition,
+    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName, TopicPartition,
 };
 
 pub use append::{AppendAsLeader, Appended};
@@ -345,6 +345,12 @@ impl PartitionLog {
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.lock().producers.describe()
+    }
+
+    /// Whether the log has state for an idempotent producer.
+    #[must_use]
+    pub fn has_producer(&self, id: ProducerId) -> bool {
+        self.lock().producers.contains(id)
     }
 
     /// The first offset of the oldest open transaction, if there is one.

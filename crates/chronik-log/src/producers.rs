@@ -2,8 +2,8 @@
 //!
 //! Keeps I7: a sequence is stored once and in order. An exact repetition of one of the last five
 //! batches is answered with its first offsets; anything else must follow the last batch. A
-//! producer without state starts at sequence 0, unless the start of the log has moved, because
-//! then its state may have been deleted with its records.
+//! producer without state may start at any sequence, as in Kafka: its state may have expired, or
+//! its topic may have been created again.
 //! Absent: verification and fencing by the transaction coordinator.
 
 mod snapshot;
@@ -78,11 +78,7 @@ pub(crate) struct Producers {
 
 impl Producers {
     /// Decides whether a client's batch may be appended.
-    pub(crate) fn check(
-        &self,
-        header: &Header,
-        log_start: Offset,
-    ) -> Result<Relation, AppendError> {
+    pub(crate) fn check(&self, header: &Header) -> Result<Relation, AppendError> {
         let Some(batch) = header.producer else {
             return Ok(Relation::Next);
         };
@@ -98,12 +94,7 @@ impl Producers {
         };
         let zero = Sequence::new(0);
         let Some(known) = self.by_id.get(&batch.id) else {
-            let may_be_lost = log_start > Offset::ZERO;
-            return if first == zero || may_be_lost {
-                Ok(Relation::Next)
-            } else {
-                out_of_order(zero)
-            };
+            return Ok(Relation::Next);
         };
         if batch.epoch < known.epoch {
             return Err(AppendError::InvalidProducerEpoch {
@@ -134,6 +125,10 @@ impl Producers {
             Some(mark) if mark.last_sequence.plus(1) == first => Ok(Relation::Next),
             Some(mark) => out_of_order(mark.last_sequence.plus(1)),
         }
+    }
+
+    pub(crate) fn contains(&self, id: ProducerId) -> bool {
+        self.by_id.contains_key(&id)
     }
 
     /// Notes a batch appended at `now`; `marker` is what a control batch carries.
@@ -294,7 +289,7 @@ mod tests {
     }
 
     fn append(producers: &mut Producers, header: &Header) -> Relation {
-        let relation = producers.check(header, Offset::ZERO).unwrap();
+        let relation = producers.check(header).unwrap();
         if relation == Relation::Next {
             producers.note(header, None, 0);
         }
@@ -315,30 +310,33 @@ mod tests {
         };
         assert_eq!(mark.base_offset, Offset::new(10));
         assert!(matches!(
-            producers.check(&header(0, 0, 10, 99), Offset::ZERO),
+            producers.check(&header(0, 0, 10, 99)),
             Err(AppendError::OutOfOrderSequence { .. })
         ));
     }
 
     #[test]
+    fn a_producer_without_state_starts_at_any_sequence() {
+        let mut producers = Producers::default();
+        assert_eq!(append(&mut producers, &header(0, 3, 1, 0)), Relation::Next);
+        producers.expire(1);
+        assert_eq!(append(&mut producers, &header(0, 9, 1, 1)), Relation::Next);
+    }
+
+    #[test]
     fn a_gap_an_old_epoch_and_a_new_epoch_not_at_zero_are_refused() {
         let mut producers = Producers::default();
-        assert!(matches!(
-            producers.check(&header(0, 3, 1, 0), Offset::ZERO),
-            Err(AppendError::OutOfOrderSequence { .. })
-        ));
-        assert!(producers.check(&header(0, 3, 1, 0), Offset::new(1)).is_ok());
         append(&mut producers, &header(2, 0, 3, 0));
         assert!(matches!(
-            producers.check(&header(2, 4, 1, 3), Offset::ZERO),
+            producers.check(&header(2, 4, 1, 3)),
             Err(AppendError::OutOfOrderSequence { .. })
         ));
         assert!(matches!(
-            producers.check(&header(1, 3, 1, 3), Offset::ZERO),
+            producers.check(&header(1, 3, 1, 3)),
             Err(AppendError::InvalidProducerEpoch { .. })
         ));
-        assert!(producers.check(&header(3, 3, 1, 3), Offset::ZERO).is_err());
-        assert!(producers.check(&header(3, 0, 1, 3), Offset::ZERO).is_ok());
+        assert!(producers.check(&header(3, 3, 1, 3)).is_err());
+        assert!(producers.check(&header(3, 0, 1, 3)).is_ok());
     }
 
     #[test]

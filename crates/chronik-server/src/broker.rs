@@ -4,6 +4,7 @@
 
 pub(crate) mod fetch_session;
 pub(crate) mod producer_ids;
+pub(crate) mod refused_batches;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
+use crate::broker::refused_batches::RefusedBatches;
 use crate::coordinator::GroupCoordinator;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
@@ -65,6 +67,7 @@ pub(crate) struct Broker {
     pub(crate) quorum: QuorumClient,
     pub(crate) peers: Arc<Peers>,
     pub(crate) producer_ids: ProducerIds,
+    pub(crate) refused_batches: RefusedBatches,
     /// Topics that clients asked for and that could not be created.
     pub(crate) topics_refused: LogOnce<String>,
     pub(crate) fetch_sessions: FetchSessions,

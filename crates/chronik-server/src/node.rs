@@ -30,6 +30,7 @@ pub use self::start_error::StartError;
 use crate::broker::Broker;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
+use crate::broker::refused_batches::RefusedBatches;
 use crate::coordinator::GroupCoordinator;
 use crate::listener::http::{self, Pages};
 use crate::listener::{self, peer::Services};
@@ -221,6 +222,7 @@ impl Node {
             peers: Arc::clone(&peers),
             internal: internal_address,
             producer_ids: ProducerIds::default(),
+            refused_batches: RefusedBatches::default(),
             topics_refused: LogOnce::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             image: image_watch,

@@ -105,7 +105,7 @@ impl PartitionLog {
         }
         let log_start = state.log_start;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
-        if let Relation::Duplicate(mark) = state.producers.check(&header, log_start)? {
+        if let Relation::Duplicate(mark) = state.producers.check(&header)? {
             return Ok(Appended {
                 base_offset: mark.base_offset,
                 last_offset: mark.last_offset,

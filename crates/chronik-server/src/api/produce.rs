@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_log::AppendError;
 use chronik_protocol::generated::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -24,8 +25,9 @@ use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::{Completed, Context, Handled, Handler, message};
 use crate::broker::Broker;
+use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
-use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost};
+use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
 
 pub(super) struct Produce;
@@ -185,12 +187,11 @@ impl Writer<'_> {
         let mut responses = Vec::with_capacity(topics.len());
         for (index, topic) in topics.iter().enumerate() {
             let id = self.topic_id(&image, topic);
-            let partitions = topic.partition_data.iter().enumerate();
             responses.push(TopicProduceResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
-                partition_responses: partitions
-                    .map(|(number, data)| self.partition(&image, id, (index, number), data))
+                partition_responses: (0..topic.partition_data.len())
+                    .map(|number| self.partition(&image, id, (index, number), topic))
                     .collect(),
             });
         }
@@ -204,9 +205,9 @@ impl Writer<'_> {
         self.hints.clear();
         for (index, number) in std::mem::take(&mut self.refused) {
             let topic = &topics[index];
-            let (id, data) = (self.topic_id(&image, topic), &topic.partition_data[number]);
+            let id = self.topic_id(&image, topic);
             responses[index].partition_responses[number] =
-                self.partition(&image, id, (index, number), data);
+                self.partition(&image, id, (index, number), topic);
         }
     }
 
@@ -241,17 +242,29 @@ impl Writer<'_> {
     fn partition(
         &mut self,
         image: &MetadataImage,
-        topic: Result<TopicId, ErrorCode>,
+        id: Result<TopicId, ErrorCode>,
         place: (usize, usize),
-        data: &PartitionProduceData,
+        topic: &TopicProduceData,
     ) -> PartitionProduceResponse {
-        let response = match topic {
+        let node = &*self.context.node;
+        let data = &topic.partition_data[place.1];
+        let sequenced = data.records.as_deref().and_then(|records| {
+            let named = (&*topic.name, topic.topic_id);
+            SequencedBatch::of(named, PartitionId::new(data.index), records)
+        });
+        let response = match id {
             Err(code) => failed(data.index, code, None),
             Ok(id) if self.acks.is_none() => {
                 failed(data.index, illegal_acks(image, id, data.index), None)
             }
-            Ok(id) => self.append(id, place, data),
+            Ok(id) => self.append(id, place, data, sequenced),
         };
+        if let Some(batch) = sequenced
+            && let Some(code) = ErrorCode::from_code(response.error_code)
+        {
+            let now = node.env.clock.now();
+            node.refused_batches.record(&batch, code, now);
+        }
         if may_be_outdated(response.error_code) {
             self.refused.push(place);
         }
@@ -263,6 +276,7 @@ impl Writer<'_> {
         topic: TopicId,
         (topic_index, partition_index): (usize, usize),
         data: &PartitionProduceData,
+        sequenced: Option<SequencedBatch>,
     ) -> PartitionProduceResponse {
         let number = PartitionId::new(data.index);
         let done = append(
@@ -275,6 +289,7 @@ impl Writer<'_> {
                 version: self.context.version,
                 records: data.records.clone().unwrap_or_default(),
             },
+            sequenced,
         );
         match done {
             Ok(append) => {
@@ -382,6 +397,7 @@ fn append(
     node: &Broker,
     allowance: &Allowance,
     request: AppendRequest,
+    sequenced: Option<SequencedBatch>,
 ) -> Result<Append, Rejected> {
     let partition = node.partition(request.topic, request.partition)?;
     let rules = partition.rules();
@@ -397,7 +413,15 @@ fn append(
     if node.disk_space.is_reserve_used(now.as_millis()) {
         return Err(Rejected::DiskReserve);
     }
-    node.cold_reads.note_write(node.env.clock.now());
+    let instant = node.env.clock.now();
+    let earlier_error = sequenced.and_then(|b| node.refused_batches.error_before(&b, instant));
+    // With state, the log checks the order: the earlier batch may have reached another leader.
+    if let (Some(code), Some(batch)) = (earlier_error, sequenced)
+        && !partition.log.has_producer(batch.producer_id())
+    {
+        return Err(Rejected::EarlierBatchRefused(code));
+    }
+    node.cold_reads.note_write(instant);
     let append = partition
         .append(request.acks, |log, leadership| {
             log.append(chronik_log::AppendAsLeader {
@@ -406,7 +430,12 @@ fn append(
                 batch,
             })
         })
-        .map_err(Rejected::Produce)?;
+        .map_err(|error| match (error, earlier_error) {
+            (ProduceError::Log(AppendError::OutOfOrderSequence { .. }), Some(code)) => {
+                Rejected::EarlierBatchRefused(code)
+            }
+            (error, _) => Rejected::Produce(error),
+        })?;
     node.metrics.produced(append.appended.bytes);
     Ok(append)
 }

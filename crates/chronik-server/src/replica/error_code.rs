@@ -121,6 +121,10 @@ impl From<&Rejected> for Failure {
                 ErrorCode::KafkaStorageError,
                 "disk full: free space is below the reserve",
             ),
+            Rejected::EarlierBatchRefused(code) => Self::with(
+                *code,
+                "an earlier batch of this producer was refused and must be retried first",
+            ),
             // Retriable for every client: the batches before it are done then.
             Rejected::DecompressionLimitExceeded => Self::with(
                 ErrorCode::RequestTimedOut,

@@ -15,7 +15,7 @@ use chronik_protocol::{
     inspect_records, recompress, set_max_timestamp, validate,
 };
 use chronik_replication::Acks;
-use chronik_types::{PartitionId, TopicId};
+use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 pub(crate) use allowance::Allowance;
 pub(crate) use decompression_budget::DecompressionBudget;
@@ -65,6 +65,8 @@ pub(crate) enum Rejected {
     Timestamp(Vec<RecordError>),
     /// The disk's reserve is used up.
     DiskReserve,
+    /// An earlier batch of its producer was refused with this error and has not been retried.
+    EarlierBatchRefused(ErrorCode),
     /// It must be opened, and its request's other batches took all that may be opened for one.
     DecompressionLimitExceeded,
 }
@@ -93,6 +95,7 @@ impl Rejected {
             | Self::Control
             | Self::Transactional
             | Self::DiskReserve
+            | Self::EarlierBatchRefused(_)
             | Self::DecompressionLimitExceeded => &[],
         }
     }

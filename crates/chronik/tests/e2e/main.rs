@@ -12,6 +12,7 @@ mod disk;
 mod every_version;
 mod filesystem;
 mod groups;
+mod idempotence;
 mod input;
 mod interfaces;
 mod kill;

@@ -1,0 +1,193 @@
+//! The batches of idempotent producers that this node has just refused with a retriable error.
+//!
+//! Keeps I7. A log accepts any first sequence from a producer for which it has no state. If the
+//! producer's first batch is refused and the cause passes, a batch in flight behind it would be
+//! stored first, and the retry would fail for good. Such a batch gets the same error instead.
+//!
+//! ```text
+//! none ── a batch is refused ──► pending ── it is refused again ──► pending, from now
+//! pending ── it is stored or rejected for good, `EXPIRY` passes, or it is evicted ──► none
+//! ```
+//! Absent: whether the log has state for the producer, which the caller checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use chronik_io::sync::Mutex;
+use chronik_protocol::BatchHeader;
+use chronik_types::{ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, Sequence};
+
+/// The default of `request.timeout.ms`: by then no batch is in flight behind the refused one.
+const EXPIRY: Duration = Duration::from_secs(30);
+
+/// About 3 MiB. Beyond it the oldest refusal is forgotten.
+const ENTRIES_MAX: usize = 16_384;
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedBatches(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    by_writer: BTreeMap<Writer, Refusal>,
+    /// Has exactly the entries of `by_writer`.
+    by_time: BTreeSet<(Instant, Writer)>,
+}
+
+/// One epoch of a producer on one partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Writer {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    /// A hash of the topic as the request names it, because the topic may not be known yet.
+    topic: u64,
+    partition: PartitionId,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
+    sequence: Sequence,
+    code: ErrorCode,
+    at: Instant,
+}
+
+/// Identifies a batch of an idempotent producer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SequencedBatch {
+    writer: Writer,
+    sequence: Sequence,
+}
+
+impl SequencedBatch {
+    /// `None` unless `records` begin with the header of an idempotent producer's batch.
+    pub(crate) fn of(topic: impl Hash, partition: PartitionId, records: &[u8]) -> Option<Self> {
+        let header = BatchHeader::parse(records).ok()?;
+        if !header.has_producer() || header.base_sequence < 0 {
+            return None;
+        }
+        let mut hasher = DefaultHasher::new();
+        topic.hash(&mut hasher);
+        Some(Self {
+            writer: Writer {
+                id: ProducerId::new(header.producer_id),
+                epoch: ProducerEpoch::new(header.producer_epoch),
+                topic: hasher.finish(),
+                partition,
+            },
+            sequence: Sequence::new(header.base_sequence),
+        })
+    }
+
+    pub(crate) fn producer_id(&self) -> ProducerId {
+        self.writer.id
+    }
+}
+
+impl RefusedBatches {
+    /// The error of an earlier batch of the same producer that has not been retried yet.
+    pub(crate) fn error_before(&self, batch: &SequencedBatch, now: Instant) -> Option<ErrorCode> {
+        let earlier = self.0.lock().refusal_before(batch, now);
+        earlier.map(|refusal| refusal.code)
+    }
+
+    /// Records the error code that the append of a batch ended with, which may be `NONE`.
+    pub(crate) fn record(&self, batch: &SequencedBatch, code: ErrorCode, now: Instant) {
+        let mut state = self.0.lock();
+        if code != ErrorCode::None && state.refusal_before(batch, now).is_some() {
+            // Does not extend the expiry, so a producer that gave the earlier batch up gets through.
+            return;
+        }
+        if let Some(previous) = state.by_writer.remove(&batch.writer) {
+            state.by_time.remove(&(previous.at, batch.writer));
+        }
+        if !code.is_retriable() {
+            return;
+        }
+        while let Some(&(at, writer)) = state.by_time.first()
+            && (state.by_time.len() >= ENTRIES_MAX || now.since(at) >= EXPIRY)
+        {
+            state.by_time.pop_first();
+            state.by_writer.remove(&writer);
+        }
+        let refusal = Refusal {
+            sequence: batch.sequence,
+            code,
+            at: now,
+        };
+        state.by_writer.insert(batch.writer, refusal);
+        state.by_time.insert((now, batch.writer));
+    }
+}
+
+impl State {
+    fn refusal_before(&self, batch: &SequencedBatch, now: Instant) -> Option<Refusal> {
+        let refusal = *self.by_writer.get(&batch.writer)?;
+        // Sequences wrap from `i32::MAX` to 0.
+        let ahead = batch.sequence.get().wrapping_sub(refusal.sequence.get()) & i32::MAX;
+        let is_later = (1..=i32::MAX / 2).contains(&ahead);
+        (is_later && now.since(refusal.at) < EXPIRY).then_some(refusal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: ErrorCode = ErrorCode::KafkaStorageError;
+    const START: Instant = Instant::from_nanos(0);
+
+    fn batch(producer: i64, sequence: i32) -> SequencedBatch {
+        SequencedBatch {
+            writer: Writer {
+                id: ProducerId::new(producer),
+                epoch: ProducerEpoch::new(0),
+                topic: 1,
+                partition: PartitionId::new(0),
+            },
+            sequence: Sequence::new(sequence),
+        }
+    }
+
+    #[test]
+    fn later_batches_get_the_error_until_the_refused_batch_is_stored_or_rejected() {
+        for (first, later) in [(10, 15), (i32::MAX - 1, 3)] {
+            for outcome in [ErrorCode::None, ErrorCode::MessageTooLarge] {
+                let refused = RefusedBatches::default();
+                let error = |id, sequence| refused.error_before(&batch(id, sequence), START);
+                refused.record(&batch(1, first), FULL, START);
+                refused.record(&batch(1, later), ErrorCode::NotEnoughReplicas, START);
+                assert_eq!(error(1, later), Some(FULL));
+                assert_eq!(error(1, first), None);
+                assert_eq!(error(1, first - 1), None);
+                assert_eq!(error(2, later), None);
+                refused.record(&batch(1, first), outcome, START);
+                assert_eq!(error(1, later), None);
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_never_retried_blocks_its_producer_only_until_the_expiry() {
+        let refused = RefusedBatches::default();
+        refused.record(&batch(1, 0), FULL, START);
+        let late = START + EXPIRY / 2;
+        refused.record(&batch(1, 5), FULL, late);
+        assert_eq!(refused.error_before(&batch(1, 9), late), Some(FULL));
+        assert_eq!(refused.error_before(&batch(1, 9), START + EXPIRY), None);
+    }
+
+    #[test]
+    fn the_oldest_refusal_is_evicted_at_the_limit_and_expired_ones_are_dropped() {
+        let refused = RefusedBatches::default();
+        let last = i64::try_from(ENTRIES_MAX).unwrap();
+        for producer in 0..=last {
+            refused.record(&batch(producer, 0), FULL, START);
+        }
+        assert_eq!(refused.0.lock().by_writer.len(), ENTRIES_MAX);
+        assert_eq!(refused.error_before(&batch(0, 1), START), None);
+        assert_eq!(refused.error_before(&batch(last, 1), START), Some(FULL));
+        refused.record(&batch(0, 0), FULL, START + EXPIRY);
+        assert_eq!(refused.0.lock().by_writer.len(), 1);
+    }
+}
