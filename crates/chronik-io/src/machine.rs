@@ -18,15 +18,16 @@ pub fn host_name() -> String {
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
-    let info = rustix::system::sysinfo();
-    #[allow(
-        clippy::useless_conversion,
-        reason = "the field's width depends on the platform"
-    )]
-    let machine = u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit));
+    // Not `sysinfo`, whose wrapper cannot report that a sandbox lacks it.
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = meminfo
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib = total.and_then(|text| text.trim_end_matches("kB").trim().parse::<u64>().ok());
+    let machine = kib.map(|kib| kib.saturating_mul(1024));
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limit = cgroup_memory_limit(&cgroups, "/sys/fs/cgroup".as_ref());
-    Some(limit.map_or(machine, |limit| limit.min(machine)))
+    limit.into_iter().chain(machine).min()
 }
 
 /// The lowest limit of the cgroups in `cgroups` (the text of `/proc/self/cgroup`) and their parents.
@@ -89,6 +90,13 @@ pub fn is_too_many_open_files(error: &std::io::Error) -> bool {
         Errno::from_io_error(error),
         Some(Errno::MFILE | Errno::NFILE)
     )
+}
+
+/// Whether the filesystem, or the user's quota on it, is full.
+#[must_use]
+pub fn is_out_of_space(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{QuotaExceeded, StorageFull, WriteZero};
+    matches!(error.kind(), StorageFull | QuotaExceeded | WriteZero)
 }
 
 /// Whether the device itself failed (EIO): a bad place of a disk, or one that is gone.

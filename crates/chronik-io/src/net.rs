@@ -39,7 +39,13 @@ pub mod real {
             return TcpListener::bind((host, port)).await;
         }
         match bind_both(port) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {
+            // No IPv6, or no `IPV6_V6ONLY`.
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::AFNOSUPPORT | Errno::NOPROTOOPT)
+                ) =>
+            {
                 TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
             }
             bound => bound,
@@ -79,7 +85,8 @@ pub async fn connect(addr: &str) -> io::Result<TcpStream> {
     #[cfg(feature = "sim")]
     let host = sim::alias(host);
     let stream = TcpStream::connect((host, port)).await?;
-    stream.set_nodelay(true)?;
+    // A sandbox may lack the option, which costs only latency.
+    let _ = stream.set_nodelay(true);
     Ok(stream)
 }
 

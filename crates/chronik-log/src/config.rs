@@ -75,7 +75,7 @@ pub struct LogManagerOptions {
     pub journal_first_file_bytes: u64,
     /// Bytes of every further journal file.
     pub journal_file_bytes: u64,
-    /// The most journal files; at least 2.
+    /// The most journal files of that size; at least 2. There may be two small ones besides.
     pub journal_files_max: usize,
     /// The most payload bytes of one journal frame (a record larger than this has its own frame).
     pub journal_frame_bytes_max: usize,
@@ -96,8 +96,10 @@ pub struct LogManagerOptions {
     pub delete_step_bytes: u64,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,
-    /// Bytes that a compaction leaves free on the disk.
+    /// Bytes that a compaction, or a further journal file, leaves free on the disk.
     pub cleaner_free_bytes_min: u64,
+    /// Bytes at which a segment is rolled even if `segment.bytes` is larger.
+    pub segment_bytes_max: u64,
     /// What counts until [`crate::LogManager::set_maintenance`] says otherwise.
     pub upkeep: MaintenanceOptions,
 }
@@ -118,6 +120,7 @@ impl Default for LogManagerOptions {
             delete_step_bytes: 16 << 20,
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
+            segment_bytes_max: u64::MAX,
             upkeep: MaintenanceOptions::default(),
         }
     }

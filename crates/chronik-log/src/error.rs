@@ -30,11 +30,12 @@ impl FileError {
     /// open. Nothing was damaged, and it can be tried again.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let full = matches!(
-            self.source.kind(),
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero
-        );
-        full || chronik_io::is_too_many_open_files(&self.source)
+        self.is_out_of_space() || chronik_io::is_too_many_open_files(&self.source)
+    }
+
+    /// Whether the disk or a quota is full.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        chronik_io::is_out_of_space(&self.source)
     }
 
     /// Whether the device itself failed. Every other error says nothing about what the file holds,
@@ -42,6 +43,16 @@ impl FileError {
     #[must_use]
     pub fn is_of_device(&self) -> bool {
         chronik_io::is_device_error(&self.source)
+    }
+}
+
+/// For a write that can be left out on a full disk: `None` if it was.
+pub(crate) fn unless_out_of_space<T>(
+    written: Result<T, FileError>,
+) -> Result<Option<T>, FileError> {
+    match written {
+        Err(error) if error.is_out_of_space() => Ok(None),
+        written => written.map(Some),
     }
 }
 

@@ -4,6 +4,7 @@
 //! - [`record`]: one operation of one partition, with its bytes.
 //! - [`frame`]: what a window is written as; sequence, length, checksum, "durable up to".
 //! - [`mod@file`]: the files, zero-filled once and recycled.
+//! - [`files`]: which files are live and which are free, and when one is prepared or removed.
 //! - [`queue`]: where operations gather while the previous window is being synced.
 //! - [`writer`]: the task that turns windows into frames and syncs them.
 //! - [`scan`]: reading it all back after a crash.
@@ -12,6 +13,7 @@
 //! corruption; anything else at the end is a torn tail). Every byte is drawn in `docs/format.md`.
 
 pub(crate) mod file;
+pub(crate) mod files;
 pub(crate) mod frame;
 pub(crate) mod queue;
 pub(crate) mod record;

@@ -140,6 +140,10 @@ struct State {
     pending: Option<u64>,
     /// Operations up to this one need no redo.
     covered: u64,
+    /// The same according to the newest state record that is durable.
+    journaled_covered: u64,
+    /// A full disk made the last checkpoint leave out a derived file.
+    is_checkpoint_partial: bool,
     recovery_point: RecoveryPoint,
     /// The recovery point that the journal is known to have.
     journaled_point: RecoveryPoint,
@@ -211,6 +215,8 @@ impl PartitionLog {
                 assigned: 0,
                 pending: None,
                 covered: 0,
+                journaled_covered: 0,
+                is_checkpoint_partial: false,
                 recovery_point: RecoveryPoint::NONE,
                 journaled_point: RecoveryPoint::NONE,
                 coming_point: RecoveryPoint::NONE,
@@ -298,6 +304,21 @@ impl PartitionLog {
 
     pub(crate) fn is_deleted(&self) -> bool {
         self.lock().gate == Gate::Deleted
+    }
+
+    /// Whether the log is out of use, so that no checkpoint will cover its operations.
+    pub(crate) fn is_out_of_use(&self) -> bool {
+        matches!(self.lock().gate, Gate::Deleted | Gate::Offline)
+    }
+
+    /// Whether a checkpoint has made an operation durable, so that it needs no journal record.
+    pub(crate) fn is_checkpointed(&self, operation: u64) -> bool {
+        operation <= self.lock().journaled_covered
+    }
+
+    /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).
+    pub async fn wait_for_journal_space(&self) {
+        self.shared.queue.wait_for_journal_space().await;
     }
 
     /// The settings in force.
@@ -446,6 +467,7 @@ impl PartitionLog {
             }
             Record::State(journaled) => {
                 state.journaled_point = journaled.recovery_point;
+                state.journaled_covered = journaled.covered;
             }
             Record::Delete { .. } => self.apply_delete(&mut state)?,
             Record::Create { .. } => state.created = true,

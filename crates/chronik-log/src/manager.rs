@@ -5,6 +5,7 @@
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
 //! - `housekeeper`: checkpoints, journal files.
+//! - `descriptors`: the limit of open files.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
 //! - `remover`: files of what was deleted.
 //! - `bandwidth`: what each of those two may do to the disk.
@@ -13,6 +14,7 @@
 mod bandwidth;
 mod checkpoint_files;
 mod cleaner;
+mod descriptors;
 mod housekeeper;
 mod recovery;
 mod remover;
@@ -39,6 +41,7 @@ use crate::shared::Shared;
 use crate::stats::LogStats;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use cleaner::Pace;
+pub(crate) use descriptors::Descriptors;
 
 /// Told after each window of the journal.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {
@@ -150,6 +153,10 @@ impl LogManager {
             logs.clone(),
             recovered.deleting,
         );
+        let logs = Arc::new(Mutex::new(Logs {
+            names: logs.values().map(|log| log.dir_name().to_owned()).collect(),
+            by_id: logs,
+        }));
         let (closing, closed) = tokio::sync::watch::channel(false);
         let (stop_cleaning, stopped) = tokio::sync::watch::channel(false);
         let remover = remover::run(Arc::clone(&shared), stopped.clone());
@@ -165,7 +172,7 @@ impl LogManager {
             housekeeper: Mutex::new(Some(spawn_owner(
                 &env.exit,
                 "log housekeeper",
-                housekeeper::run(Arc::clone(&shared), closed),
+                housekeeper::run(Arc::clone(&shared), Arc::clone(&logs), closed),
             ))),
             remover: Mutex::new(Some(spawn_owner(&env.exit, "log remover", remover))),
             cleaner: Mutex::new(cleaner),
@@ -175,10 +182,7 @@ impl LogManager {
         shared.housekeeping.notify_one();
         let manager = Self {
             shared,
-            logs: Arc::new(Mutex::new(Logs {
-                names: logs.values().map(|log| log.dir_name().to_owned()).collect(),
-                by_id: logs,
-            })),
+            logs,
             tasks: Arc::new(tasks),
         };
         Ok((manager, recovered.report))
@@ -367,7 +371,7 @@ impl LogManager {
             let _ = task.await;
         }
         let logs = self.all();
-        // A full disk puts checkpoints off.
+        // A lack of file descriptors puts checkpoints off.
         let broker_epoch = broker_epoch.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
         checkpoint_files::write(&self.shared, &logs, broker_epoch).await?;
         Ok(())
@@ -379,6 +383,12 @@ impl LogManager {
     pub fn writing_for(&self) -> Option<Duration> {
         let began = self.shared.stats.window_began()?;
         Some(self.shared.env.clock.now().since(began))
+    }
+
+    /// Bytes of disk space that the journal will still take under load.
+    #[must_use]
+    pub fn journal_growth_bytes(&self) -> u64 {
+        self.shared.files.growth_bytes(&self.shared.options)
     }
 
     /// Counters since the start, and what is in use now.

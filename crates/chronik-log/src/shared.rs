@@ -3,9 +3,9 @@
 //!
 //! Locks here are leaves: nothing is called while one is held.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_io::Env;
@@ -15,11 +15,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::{Layout, LogManagerOptions, MaintenanceOptions};
 use crate::error::FileError;
-use crate::journal::file::JournalFile;
+use crate::journal::files::Files;
 use crate::journal::queue::Queue;
 use crate::journal::record::LogId;
 use crate::log::{FileRegions, PartitionLog};
-use crate::manager::{Bandwidth, DurableListener, StableOffsets};
+use crate::manager::{Bandwidth, Descriptors, DurableListener, StableOffsets};
 use crate::stats::Counters;
 
 /// Shared by everything of one manager.
@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
     /// Log files kept open.
-    pub(crate) open_files: AtomicUsize,
+    pub(crate) descriptors: Descriptors,
     listener: Mutex<Option<Weak<dyn DurableListener>>>,
     /// Weak: the manager and the journal's writer own the logs, and logs point here.
     dirty: Mutex<BTreeMap<LogId, Weak<PartitionLog>>>,
@@ -81,7 +81,7 @@ impl Shared {
             upkeep: watch::Sender::new(options.upkeep),
             stats: Counters::default(),
             appended: AtomicU64::new(0),
-            open_files: AtomicUsize::new(0),
+            descriptors: Descriptors::new(options.open_files_max),
             listener: Mutex::default(),
             dirty: Mutex::default(),
             to_clean: Mutex::default(),
@@ -231,15 +231,32 @@ impl Shared {
     /// that waits for the name may go on.
     pub(crate) fn rename_for_deletion(&self, dir_name: &str) -> Result<(), FileError> {
         let was = dir_name.to_owned();
-        match self.rename_aside(dir_name, "-delete")? {
-            Some(renamed) => self.add_deletion(Deletion::Directory {
+        match self.rename_aside(dir_name, "-delete") {
+            Ok(Some(renamed)) => self.add_deletion(Deletion::Directory {
                 renamed,
                 was: Some(was),
             }),
-            None => self.add_gone(vec![was]),
+            Ok(None) => self.add_gone(vec![was]),
+            // The longer name needs a directory block. The journal keeps the deletion until the
+            // next start, because this removal is not synced.
+            Err(error) if error.is_out_of_space() => self.remove_directory(dir_name)?,
+            Err(error) => return Err(error),
         }
         self.directory_renamed(dir_name);
         Ok(())
+    }
+
+    fn remove_directory(&self, dir_name: &str) -> Result<(), FileError> {
+        let (disk, dir) = (&*self.env.disk, self.layout.partition(dir_name));
+        let failed = |e| FileError::new("remove", &dir, e);
+        for entry in disk.list(&dir).map_err(failed)? {
+            match disk.remove_file(&dir.join(entry.name)) {
+                // The remover has taken a deleted segment meanwhile.
+                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                removed => removed.map_err(failed)?,
+            }
+        }
+        disk.remove_dir(&dir).map_err(failed)
     }
 
     /// A deleted log never had a directory.
@@ -308,9 +325,12 @@ impl Shared {
         before + bytes >= self.options.checkpoint_bytes
     }
 
-    /// Whether so many log files are open that those without unsynced bytes are to be closed.
-    pub(crate) fn has_many_open_files(&self) -> bool {
-        self.open_files.load(Ordering::Relaxed) > self.options.open_files_max / 2
+    /// Whether `bytes` can be taken without going far into the reserve. A filesystem that does not
+    /// report its size is tried.
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.options.cleaner_free_bytes_min);
+        let space = self.env.disk.space(&self.layout.root);
+        !space.is_ok_and(|space| space.total > 0 && space.available < needed)
     }
 
     pub(crate) fn since_checkpoint(&self) -> u64 {
@@ -368,194 +388,4 @@ pub(crate) enum Deletion {
     },
     /// A file of a deleted segment.
     File(PathBuf),
-}
-
-/// The journal's files: those with operations still needed, and those ready to be used.
-#[derive(Debug, Default)]
-pub(crate) struct Files {
-    inner: Mutex<FilesInner>,
-    freed: Notify,
-}
-
-#[derive(Debug, Default)]
-struct FilesInner {
-    /// By sequence, oldest first; the last is the one being written.
-    live: VecDeque<(u64, JournalFile)>,
-    free: VecDeque<JournalFile>,
-    next_slot: u32,
-    /// Something was written to the journal since the start.
-    in_use: bool,
-}
-
-impl Files {
-    pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
-        let mut inner = self.inner.lock();
-        let slots = free.iter().map(|file| file.slot).chain([current.1.slot]);
-        inner.next_slot = slots.max().map_or(1, |slot| slot + 1);
-        inner.live.push_back(current);
-        inner.free.extend(free);
-    }
-
-    /// Whether a checkpoint should free a file: the journal is used and has no other.
-    pub(crate) fn wants_free(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.in_use && inner.free.is_empty()
-    }
-
-    /// Called by the writer after a write: true once, when a further file is to be prepared.
-    pub(crate) fn note_use(&self, at: u64, file_bytes: u64) -> bool {
-        /// A start's own records fit below.
-        const AT_REST_BYTES: u64 = 256 << 10;
-        let is_used = at > AT_REST_BYTES || at * 2 > file_bytes;
-        let mut inner = self.inner.lock();
-        let begins = is_used && !inner.in_use;
-        inner.in_use |= is_used;
-        begins
-    }
-
-    /// The writer waits for a file, so the housekeeper must supply one however little was written.
-    pub(crate) fn note_waiting(&self) {
-        self.inner.lock().in_use = true;
-    }
-
-    pub(crate) fn has_free(&self) -> bool {
-        !self.inner.lock().free.is_empty()
-    }
-
-    /// Waits until a file was freed.
-    pub(crate) async fn freed(&self) {
-        self.freed.notified().await;
-    }
-
-    /// Takes a free file of at least `needed` bytes. A need beyond the usual size is met by a
-    /// file made for it.
-    pub(crate) async fn take_free(
-        &self,
-        shared: &Shared,
-        needed: u64,
-        force: bool,
-    ) -> Result<Option<JournalFile>, FileError> {
-        let unfit = {
-            let mut inner = self.inner.lock();
-            if let Some(at) = inner.free.iter().position(|file| file.bytes >= needed) {
-                return Ok(inner.free.remove(at));
-            }
-            let total = inner.live.len() + inner.free.len();
-            let unfit = inner.free.pop_front();
-            if unfit.is_none()
-                && !force
-                && (needed <= shared.options.journal_file_bytes
-                    || total >= shared.options.journal_files_max)
-            {
-                return Ok(None);
-            }
-            unfit
-        };
-        if let Some(file) = unfit {
-            remove(shared, &file)?;
-        }
-        self.prepare(shared, needed.max(shared.options.journal_file_bytes))
-            .await
-            .map(Some)
-    }
-
-    /// Adds the file the writer goes on in; returns the oldest sequence still needed.
-    pub(crate) fn push_live(&self, sequence: u64, file: JournalFile) -> u64 {
-        let mut inner = self.inner.lock();
-        inner.live.push_back((sequence, file));
-        inner.live.front().map_or(sequence, |oldest| oldest.0)
-    }
-
-    /// The sequence of the file being written.
-    pub(crate) fn current_sequence(&self) -> u64 {
-        self.inner.lock().live.back().map_or(0, |current| current.0)
-    }
-
-    /// Frees the files with sequences below `needed_from`, never the one being written, and says
-    /// so in each: recovery reads no file without its header. A file smaller than usual is removed
-    /// once there is a better one.
-    pub(crate) async fn recycle(
-        &self,
-        shared: &Shared,
-        needed_from: u64,
-    ) -> Result<usize, FileError> {
-        let mut count = 0;
-        while let Some(file) = self.take_covered(needed_from) {
-            count += 1;
-            let small = file.bytes < shared.options.journal_file_bytes;
-            if small && self.has_free() {
-                remove(shared, &file)?;
-                continue;
-            }
-            // Only then may the writer have it: its own header must not meet this write.
-            file.erase_header().await?;
-            self.inner.lock().free.push_back(file);
-            self.freed.notify_one();
-        }
-        Ok(count)
-    }
-
-    fn take_covered(&self, needed_from: u64) -> Option<JournalFile> {
-        let mut inner = self.inner.lock();
-        let covered = inner.live.len() > 1 && inner.live[0].0 < needed_from;
-        covered.then(|| inner.live.pop_front().map(|live| live.1))?
-    }
-
-    /// Makes one more file if none is free and there may be more.
-    pub(crate) async fn prepare_ahead(&self, shared: &Shared) -> Result<(), FileError> {
-        let wanted = {
-            let inner = self.inner.lock();
-            // A node at rest needs none, and its start should not wait for one being filled.
-            inner.in_use
-                && inner.free.is_empty()
-                && inner.live.len() < shared.options.journal_files_max.max(2)
-        };
-        if wanted {
-            let file = self
-                .prepare(shared, shared.options.journal_file_bytes)
-                .await?;
-            self.inner.lock().free.push_back(file);
-            self.freed.notify_one();
-        }
-        Ok(())
-    }
-
-    async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<JournalFile, FileError> {
-        let slot = {
-            let mut inner = self.inner.lock();
-            inner.next_slot += 1;
-            inner.next_slot
-        };
-        let disk = Arc::clone(&shared.env.disk);
-        let dir = shared.layout.journal();
-        let made = {
-            let (disk, dir) = (Arc::clone(&disk), dir.clone());
-            chronik_io::task::blocking(move || JournalFile::prepare(&*disk, &dir, slot, bytes))
-                .await?
-        };
-        made.file
-            .sync()
-            .await
-            .map_err(|e| FileError::new("sync", &made.path, e))?;
-        disk.sync_dir(&dir)
-            .await
-            .map_err(|e| FileError::new("sync", &dir, e))?;
-        Ok(made)
-    }
-
-    /// Files, bytes of all of them.
-    pub(crate) fn usage(&self) -> (usize, usize, u64) {
-        let inner = self.inner.lock();
-        let bytes = inner.live.iter().map(|live| live.1.bytes).sum::<u64>()
-            + inner.free.iter().map(|file| file.bytes).sum::<u64>();
-        (inner.live.len(), inner.free.len(), bytes)
-    }
-}
-
-fn remove(shared: &Shared, file: &JournalFile) -> Result<(), FileError> {
-    shared
-        .env
-        .disk
-        .remove_file(&file.path)
-        .map_err(|e| FileError::new("remove", &file.path, e))
 }

@@ -148,3 +148,8 @@ impl fmt::Display for RpcError {
 }
 
 impl std::error::Error for RpcError {}
+
+/// Whether a file operation lacked disk space or a descriptor, and may succeed later.
+pub(crate) fn is_transient(error: &std::io::Error) -> bool {
+    chronik_io::is_out_of_space(error) || chronik_io::is_too_many_open_files(error)
+}

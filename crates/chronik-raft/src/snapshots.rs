@@ -8,13 +8,14 @@
 //! older ones go. Whatever is half-made is swept away at start.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::Env;
 use chronik_io::fs::{OpenMode, read_up_to};
 
-use crate::error::RaftStartError;
+use crate::error::{RaftStartError, is_transient};
 use crate::log::{crc32c, io_error};
 use crate::types::SnapshotMeta;
 use crate::wire::{read_snapshot_meta, term_of, write_snapshot_meta};
@@ -24,6 +25,8 @@ const VERSION: u16 = 0;
 const HEADER_LEN: usize = 8 + 2 + 8 + 4;
 const SUFFIX: &str = ".snapshot";
 const UNFINISHED: &str = ".unfinished";
+/// How long a snapshot waits for disk space before the next attempt.
+const RETRY: Duration = Duration::from_secs(5);
 
 /// Where snapshots live.
 #[derive(Clone, Debug)]
@@ -122,7 +125,8 @@ impl SnapshotStore {
         Ok(content)
     }
 
-    /// Makes a snapshot durable and removes older ones.
+    /// Makes a snapshot durable and removes older ones. Waits while the disk is full, because
+    /// openraft stops at any error.
     pub(crate) async fn save(
         &self,
         meta: &SnapshotMeta,
@@ -145,11 +149,17 @@ impl SnapshotStore {
         let path = self.dir.join(&name);
         let unfinished = self.dir.join(format!("{name}{UNFINISHED}"));
         let disk = &self.env.disk;
-        let file = disk.open(&unfinished, OpenMode::CreateOrOpen)?;
-        file.set_len(0)?;
-        file.commit(vec![header.bytes.into(), content.into()], 0)
-            .await?;
-        disk.rename(&unfinished, &path)?;
+        let bufs = [Bytes::from(header.bytes), Bytes::from(content)];
+        while let Err(error) = self.write(&unfinished, &path, &bufs).await {
+            if !is_transient(&error) {
+                return Err(error);
+            }
+            // It may not exist, and the next attempt or start deals with it otherwise.
+            let _ = disk.remove_file(&unfinished);
+            tracing::warn!(event = "metadata_snapshot_deferred", %error, "cannot write a metadata snapshot; retrying later");
+            let clock = &self.env.clock;
+            clock.sleep_until(clock.now() + RETRY).await;
+        }
         disk.sync_dir(&self.dir).await?;
         for entry in disk.list(&self.dir)? {
             if entry.name.ends_with(SUFFIX) && entry.name < name {
@@ -161,5 +171,12 @@ impl SnapshotStore {
             }
         }
         Ok(())
+    }
+
+    async fn write(&self, unfinished: &Path, path: &Path, bufs: &[Bytes]) -> std::io::Result<()> {
+        let file = self.env.disk.open(unfinished, OpenMode::CreateOrOpen)?;
+        file.set_len(0)?;
+        file.commit(bufs.to_vec(), 0).await?;
+        self.env.disk.rename(unfinished, path)
     }
 }

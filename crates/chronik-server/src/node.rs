@@ -10,6 +10,7 @@
 mod budgets;
 pub(crate) mod inspector;
 mod listeners;
+mod sizing;
 mod start_error;
 mod storage;
 #[cfg(test)]
@@ -43,6 +44,7 @@ use crate::metadata::quorum::QuorumClient;
 use crate::metadata::read_barrier::ReadBarrier;
 use crate::net::bind::bind;
 use crate::node::inspector::Inspector;
+use crate::node::sizing::Sizing;
 use crate::peer::{Peers, Secret};
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::manager::ReplicaManager;
@@ -145,7 +147,8 @@ impl Node {
         );
         let peers = Arc::new(peers);
         let reserve = config.disk_reserve_bytes;
-        let disk_space = Arc::new(DiskSpace::new(env.clone(), data_dir.path.clone(), reserve));
+        let disk_space = DiskSpace::new(env.clone(), data_dir.path.clone(), reserve);
+        let disk_space = Arc::new(disk_space.with_journal(logs.clone()));
         disk_space.refresh();
         let interval = config.high_watermark_interval;
         let high_watermarks = HighWatermarks::read(env.clone(), data_dir.path.clone(), interval);
@@ -397,6 +400,7 @@ async fn start_raft(
     let mut options = RaftOptions::new(env.clone(), dir, member, peers);
     options.cluster_id = *data_dir.cluster_id().borrow();
     options.snapshots = config.metadata_snapshots;
+    Sizing::new(env, config, &data_dir.path).limit_metadata_log(&mut options);
     options.timing = RaftTiming::for_round_trip(config.quorum_round_trip_max);
     RaftNode::start(options).await.map_err(StartError::Metadata)
 }

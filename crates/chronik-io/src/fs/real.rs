@@ -154,7 +154,7 @@ impl Disk for RealDisk {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let mode = Mode::from_raw_mode(mode_bits(FILE_MODE));
         let fd = retry_on_intr(|| rustix::fs::open(&file, flags, mode))?;
-        retry_on_intr(|| rustix::fs::flock(&fd, FlockOperation::NonBlockingLockExclusive))?;
+        lock_exclusively(&fd)?;
         Ok(Box::new(RealLock { _fd: fd, file }))
     }
 
@@ -245,7 +245,7 @@ impl File for RealFile {
             return Ok(());
         }
         match retry_on_intr(|| rustix::fs::fallocate(&self.fd, FallocateFlags::empty(), 0, len)) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(&self.fd, len),
+            Err(errno) if is_unsupported(errno) => write_zeros(&self.fd, len),
             // macOS reserves without lengthening.
             Ok(()) if len_of(&self.fd)? < len => self.set_len(len),
             result => Ok(result?),
@@ -282,6 +282,27 @@ struct RealLock {
 }
 
 impl DirLock for RealLock {}
+
+/// Whether a sandbox (gVisor, seccomp) or the filesystem lacks a system call or one of its flags.
+fn is_unsupported(errno: Errno) -> bool {
+    matches!(
+        errno,
+        Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM | Errno::INVAL
+    )
+}
+
+/// `flock`, or a POSIX record lock where that is not supported. `WouldBlock` if it is taken.
+fn lock_exclusively(fd: &OwnedFd) -> io::Result<()> {
+    let operation = FlockOperation::NonBlockingLockExclusive;
+    match retry_on_intr(|| rustix::fs::flock(fd, operation)) {
+        Err(errno) if errno == Errno::NOLCK || is_unsupported(errno) => {}
+        locked => return Ok(locked?),
+    }
+    match retry_on_intr(|| rustix::fs::fcntl_lock(fd, operation)) {
+        Err(Errno::ACCESS) => Err(Errno::AGAIN.into()),
+        locked => Ok(locked?),
+    }
+}
 
 #[cfg(target_os = "linux")]
 fn write_all(fd: &OwnedFd, bufs: &[Bytes], mut offset: u64) -> io::Result<()> {
@@ -361,7 +382,7 @@ fn read_resident(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option
             Ok(0) => break,
             Ok(n) => filled += n,
             // A filesystem that cannot tell is read where it may block.
-            Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(None),
+            Err(errno) if errno == Errno::AGAIN || is_unsupported(errno) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
     }
@@ -375,7 +396,11 @@ fn read_resident(_fd: &OwnedFd, _buf: &mut [u8], _offset: u64) -> io::Result<Opt
 
 #[cfg(not(target_vendor = "apple"))]
 fn sync_data(fd: impl AsFd) -> io::Result<()> {
-    Ok(retry_on_intr(|| rustix::fs::fdatasync(&fd))?)
+    match retry_on_intr(|| rustix::fs::fdatasync(&fd)) {
+        // Only if the call did not run: a second sync would hide the failure of a first one.
+        Err(Errno::NOSYS) => Ok(retry_on_intr(|| rustix::fs::fsync(&fd))?),
+        synced => Ok(synced?),
+    }
 }
 
 /// macOS has no `fdatasync`, and its `fsync` leaves the device's cache alone.
@@ -392,7 +417,11 @@ fn open_directory(path: &Path) -> io::Result<OwnedFd> {
 }
 
 fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
-    Ok(retry_on_intr(|| rustix::fs::fsync(fd))?)
+    match retry_on_intr(|| rustix::fs::fsync(fd)) {
+        // The filesystem has no sync for directories (SMB, some FUSE filesystems).
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+        synced => Ok(synced?),
+    }
 }
 
 /// Makes files durable that all lie on one filesystem.
@@ -422,17 +451,10 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
 #[cfg(target_os = "linux")]
 fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
     let sync = || retry_on_intr(|| rustix::fs::syncfs(on));
-    match sync().or_else(|_| sync()).map_err(io::Error::from) {
-        Err(error) if is_unsupported(&error) => Ok(false),
-        done => done.map(|()| true),
+    match sync().or_else(|_| sync()) {
+        Err(errno) if is_unsupported(errno) => Ok(false),
+        done => Ok(done.map(|()| true)?),
     }
-}
-
-/// Whether a sandbox (gVisor, seccomp) or the filesystem lacks the system call.
-#[cfg(target_os = "linux")]
-fn is_unsupported(error: &io::Error) -> bool {
-    let errno = Errno::from_io_error(error);
-    matches!(errno, Some(Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM))
 }
 
 /// An error if writing the file's pages back has failed since anybody asked through this
@@ -451,7 +473,9 @@ fn check_written_back(fd: BorrowedFd<'_>) -> io::Result<()> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if is_unsupported(&error) => return sync_data(fd),
+            Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
+                return sync_data(fd);
+            }
             done => return done,
         }
     }

@@ -100,23 +100,15 @@ impl JournalFile {
         slot: u32,
         bytes: u64,
     ) -> Result<Self, FileError> {
-        static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
         let bytes = bytes.next_multiple_of(FRAME_ALIGN).max(8 * FRAME_ALIGN);
         let path = dir.join(format!("{slot:08}{SUFFIX}"));
         let file = disk
             .open(&path, OpenMode::CreateNew)
             .map_err(|e| FileError::new("create", &path, e))?;
-        let fill = || {
-            file.allocate(bytes)?;
-            let mut at = 0;
-            while at < bytes {
-                let step = (bytes - at).min(ZEROS.len() as u64);
-                file.write_at(&[Bytes::from_static(&ZEROS[..step as usize])], at)?;
-                at += step;
-            }
-            Ok(())
-        };
-        if let Err(error) = fill() {
+        if let Err(error) = file
+            .allocate(bytes)
+            .and_then(|()| write_zeros(&*file, bytes))
+        {
             // Without its header it counts for nothing; if it cannot go now, the next start sees it.
             let _ = disk.remove_file(&path);
             return Err(FileError::new("write", &path, error));
@@ -150,6 +142,22 @@ impl JournalFile {
         Ok(files)
     }
 
+    /// Overwrites the whole file with zeros, so that it can take a sequence that an interrupted
+    /// recovery or file switch may have used in it before. Durable once the file is synced.
+    pub(crate) fn clear(&self) -> Result<(), FileError> {
+        write_zeros(&*self.file, self.bytes).map_err(|e| FileError::new("write", &self.path, e))
+    }
+
+    /// Cuts an unused file to at most `bytes`.
+    pub(crate) fn shrink(&mut self, bytes: u64) -> Result<(), FileError> {
+        if self.bytes > bytes {
+            let cut = self.file.set_len(bytes);
+            cut.map_err(|e| FileError::new("truncate", &self.path, e))?;
+            self.bytes = bytes;
+        }
+        Ok(())
+    }
+
     /// Makes the file an unused one, durably: every operation in it is covered.
     pub(crate) async fn erase_header(&self) -> Result<(), FileError> {
         let zeros = Bytes::from_static(&[0; FRAMES_AT as usize]);
@@ -164,6 +172,17 @@ impl JournalFile {
             .map_err(|e| FileError::new("read", &self.path, e))?;
         FileHeader::decode(&self.path, &bytes)
     }
+}
+
+fn write_zeros(file: &dyn File, bytes: u64) -> std::io::Result<()> {
+    static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
+    let mut at = 0;
+    while at < bytes {
+        let step = (bytes - at).min(ZEROS.len() as u64);
+        file.write_at(&[Bytes::from_static(&ZEROS[..step as usize])], at)?;
+        at += step;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

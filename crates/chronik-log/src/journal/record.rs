@@ -150,7 +150,9 @@ impl Record {
         RECORD_HEADER_BYTES
             + match self {
                 Self::Append { batches, .. } => 8 + batches.len(),
-                Self::Create { .. } | Self::State(_) | Self::Delete { .. } => 64 + 256,
+                Self::Create { name, .. }
+                | Self::State(State { name, .. })
+                | Self::Delete { name } => 64 + name.as_str().len(),
                 _ => 16,
             }
     }

@@ -3,18 +3,20 @@
 //!
 //! ```text
 //! wait ─ work ─► fits? ─ yes ─► commit (write + one fdatasync) ─► apply ─► listener ─► wait
-//!   │                  └ no ──► next file (state of all partitions first), or wait for one
+//!   │                  └ no ──► next file (state of all partitions first), or wait for one or a checkpoint
 //!   └─ idle for a while after a window ─► one empty frame that covers it ─► wait
 //! ```
 //!
 //! Keeps I1: nothing is durable before its sync. Truncations, resets and deletions touch files
 //! only in `apply`, after their record is durable. A failed write or sync ends the process.
 //! The last part of the last free file is kept for checkpoint records, because only they can
-//! free another one.
+//! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
+//! covers it, so a batch of any size needs no space but its own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::{ExitCode, WaitCause};
@@ -27,6 +29,9 @@ use super::record::{LogId, Record};
 use crate::error::FileError;
 use crate::log::PartitionLog;
 use crate::shared::Shared;
+
+/// How often a blocked writer tries again by itself: disk space may return without an event.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// Where the writer stands in the journal.
 #[derive(Debug)]
@@ -54,6 +59,17 @@ pub(crate) struct Writer {
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
+    /// Bytes of the state records of `logs`.
+    catalog_bytes: usize,
+}
+
+/// Which file the writer switches to.
+#[derive(Clone, Copy)]
+enum Switch {
+    /// A free one in which a record of this size fits.
+    ForRecord(usize),
+    /// The spare or a new one, because no checkpoint can free a file before.
+    LastResort,
 }
 
 impl Writer {
@@ -63,8 +79,13 @@ impl Writer {
         logs: BTreeMap<LogId, Arc<PartitionLog>>,
         deleting: BTreeMap<String, (LogId, TopicName)>,
     ) -> Self {
+        let catalog_bytes = logs.values().map(|log| state_bytes(log)).sum();
+        shared
+            .files
+            .set_catalog_bytes(&shared.options, catalog_bytes);
         Self {
             shared,
+            catalog_bytes,
             durable_frames: position.frame_sequence,
             position,
             cover_owed: true,
@@ -92,7 +113,7 @@ impl Writer {
                 }
                 Next::Switch(asked) => {
                     if self.position.at * 4 > self.shared.options.checkpoint_bytes {
-                        self.rotate(0, false).await?;
+                        self.rotate(Switch::ForRecord(0)).await?;
                     }
                     for done in asked {
                         // Whoever asked may have gone.
@@ -113,68 +134,123 @@ impl Writer {
     /// Writes everything that is held, as many commits as files make necessary.
     async fn write_held(&mut self) -> Result<(), FileError> {
         let mut blocked = None;
-        while !self.held.is_empty() {
-            let chosen = self.choose();
-            if !chosen.is_empty() {
-                blocked = None;
-                self.commit(chosen).await?;
+        // Whether the housekeeper was woken since anything changed.
+        let mut has_asked = false;
+        while let Some(front) = self.held.front().map(|entry| entry.index) {
+            if !self.advance().await? {
+                if blocked.is_none() {
+                    blocked = Some(self.shared.env.waiting_for(WaitCause::JournalSpace));
+                    let waits = &self.shared.stats.journal_waits;
+                    waits.fetch_add(1, Ordering::Relaxed);
+                }
+                has_asked = self.wait_for_housekeeper(has_asked).await;
                 continue;
             }
-            blocked.get_or_insert_with(|| self.shared.env.waiting_for(WaitCause::JournalSpace));
-            let needed = self
-                .held
-                .front()
-                .map_or(0, |entry| entry.record.encoded_bytes_max());
-            if self.rotate(needed, false).await? {
-                continue;
+            has_asked = false;
+            let has_moved = self.held.front().is_none_or(|entry| entry.index != front);
+            if has_moved && blocked.take().is_some() {
+                self.shared.files.set_writer_blocked(false);
             }
-            let states = self.choose_states();
-            if !states.is_empty() {
-                self.commit(states).await?;
-                continue;
-            }
-            let checkpointed = self
-                .held
-                .iter()
-                .any(|entry| matches!(entry.record, Record::State(_)));
-            if checkpointed && self.rotate(needed, true).await? {
-                continue;
-            }
-            // The housekeeper prepares a file, or a checkpoint frees one; its records arrive through
-            // the queue.
-            self.shared.files.note_waiting();
-            self.shared.queue.set_backpressure(true);
-            self.shared
-                .stats
-                .journal_waits
-                .fetch_add(1, Ordering::Relaxed);
-            self.shared.housekeeping.notify_one();
-            self.shared.queue.refuse_next_file();
-            let freed = self.shared.files.freed();
-            tokio::select! {
-                () = freed => {}
-                () = self.shared.queue.wait_for_work() => {}
-            }
-            self.held.extend(self.shared.queue.take());
         }
         self.shared.queue.set_backpressure(false);
         Ok(())
     }
 
+    /// Takes one step with the held entries; false if none is possible.
+    async fn advance(&mut self) -> Result<bool, FileError> {
+        if self.complete_checkpointed()? {
+            return Ok(true);
+        }
+        let chosen = self.choose();
+        if !chosen.is_empty() {
+            self.commit(chosen).await?;
+            return Ok(true);
+        }
+        let front = &self.held[0];
+        let (log, bytes) = (Arc::clone(&front.log), front.record.encoded_bytes_max());
+        let is_append = matches!(front.record, Record::Append { .. });
+        if is_append && log.is_out_of_use() {
+            self.discard_operations(&log);
+            return Ok(true);
+        }
+        if self.rotate(Switch::ForRecord(bytes)).await? {
+            return Ok(true);
+        }
+        let states = self.choose_states();
+        if !states.is_empty() {
+            self.commit(states).await?;
+            return Ok(true);
+        }
+        let has_states = self.held.iter().any(|entry| self.is_known_state(entry));
+        let checkpoint_helps = is_append || self.shared.files.has_older_live();
+        Ok((has_states || !checkpoint_helps) && self.rotate(Switch::LastResort).await?)
+    }
+
+    /// Waits for a file, or for the records of a checkpoint, which arrive through the queue. Returns
+    /// false if nothing happened in time, so that the housekeeper is to be woken again.
+    async fn wait_for_housekeeper(&mut self, has_asked: bool) -> bool {
+        let shared = &*self.shared;
+        shared.files.set_writer_blocked(true);
+        shared.queue.set_backpressure(true);
+        if !has_asked {
+            shared.housekeeping.notify_one();
+        }
+        shared.queue.refuse_next_file();
+        let has_changed = tokio::select! {
+            biased;
+            () = shared.files.freed() => true,
+            () = shared.queue.wait_for_work() => true,
+            () = tokio::time::sleep(RETRY) => false,
+        };
+        self.held.extend(shared.queue.take());
+        has_changed
+    }
+
+    /// Completes the appends at the front that a checkpoint has made durable, without writing them.
+    fn complete_checkpointed(&mut self) -> Result<bool, FileError> {
+        let is_durable = |entry: &&Entry| {
+            matches!(entry.record, Record::Append { .. })
+                && entry.log.is_checkpointed(entry.operation)
+        };
+        let count = self.held.iter().take_while(is_durable).count();
+        if count > 0 {
+            let entries = self.held.drain(..count).collect();
+            self.complete(entries)?;
+        }
+        Ok(count > 0)
+    }
+
+    /// Drops the operations of a log that is out of use, none of which was acknowledged. All of them
+    /// go, because a gap in their numbers would be taken for corruption.
+    fn discard_operations(&mut self, log: &Arc<PartitionLog>) {
+        self.held.extend(self.shared.queue.take());
+        let mut bytes = 0;
+        self.held.retain(|entry| {
+            let is_discarded = entry.operation > 0 && Arc::ptr_eq(&entry.log, log);
+            if is_discarded {
+                bytes += entry.record.encoded_bytes_max() as u64;
+                self.shared.note_taken(entry.index + 1);
+            }
+            !is_discarded
+        });
+        self.release(bytes);
+    }
+
     /// Bytes at the end of the last file that only checkpoint records may use.
-    fn reserve(&self) -> u64 {
-        (self.position.file.bytes / 10)
+    fn reserve(&self, file_bytes: u64) -> u64 {
+        (file_bytes / 10)
             .max(8 * FRAME_ALIGN)
+            .max(frame_bytes(self.catalog_bytes))
             .next_multiple_of(FRAME_ALIGN)
     }
 
     /// Takes from the front what still fits into the current file.
     fn choose(&mut self) -> Vec<Entry> {
         // One block stays for the frame that covers the last window.
-        let reserve = if self.shared.files.has_free() {
+        let reserve = if self.shared.files.has_next() {
             FRAME_ALIGN
         } else {
-            self.reserve()
+            self.reserve(self.position.file.bytes)
         };
         let mut fit = Fit::new(self, self.position.file.bytes.saturating_sub(reserve));
         let count = self
@@ -189,13 +265,8 @@ impl Writer {
     fn choose_states(&mut self) -> Vec<Entry> {
         let mut fit = Fit::new(self, self.position.file.bytes.saturating_sub(FRAME_ALIGN));
         let (mut chosen, mut rest) = (Vec::new(), VecDeque::new());
-        for entry in self.held.drain(..) {
-            let known = matches!(entry.record, Record::State(_))
-                && self
-                    .logs
-                    .get(&entry.log.id())
-                    .is_some_and(|log| Arc::ptr_eq(log, &entry.log));
-            if known && fit.add(&entry.record) {
+        for entry in std::mem::take(&mut self.held) {
+            if self.is_known_state(&entry) && fit.add(&entry.record) {
                 chosen.push(entry);
             } else {
                 rest.push_back(entry);
@@ -205,22 +276,47 @@ impl Writer {
         chosen
     }
 
+    /// Whether an entry is the checkpoint record of a partition whose creation is in the journal.
+    fn is_known_state(&self, entry: &Entry) -> bool {
+        let is_this_log = |log| Arc::ptr_eq(log, &entry.log);
+        matches!(entry.record, Record::State(_))
+            && self.logs.get(&entry.log.id()).is_some_and(is_this_log)
+    }
+
     /// Writes and syncs entries that fit, then lets their consequences happen.
     async fn commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
-        let mut bytes = 0;
         for entry in &mut entries {
-            bytes += entry.record.encoded_bytes_max() as u64;
             entry.log.note_written(entry.operation, &mut entry.record);
             frames.add(entry.log.id(), entry.operation, &entry.record);
         }
         self.write(frames, 0).await?;
+        self.complete(entries)
+    }
+
+    /// Applies entries that are durable, and takes them off the queue's count.
+    fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
+        let bytes = entries.iter().map(|entry| entry.record.encoded_bytes_max());
+        let bytes = bytes.sum::<usize>() as u64;
+        let catalog_before = self.catalog_bytes;
         self.apply(entries)?;
+        self.release(bytes);
+        let shared = &*self.shared;
+        if self.catalog_bytes != catalog_before
+            && shared
+                .files
+                .set_catalog_bytes(&shared.options, self.catalog_bytes)
+        {
+            shared.housekeeping.notify_one();
+        }
+        Ok(())
+    }
+
+    fn release(&self, bytes: u64) {
         let durable = self.held.front().map(|entry| entry.index);
         self.shared
             .queue
             .written(durable.unwrap_or_else(|| self.shared.last_taken()), bytes);
-        Ok(())
     }
 
     /// After the sync: durable positions, deferred file changes, the listener, the waiters.
@@ -233,9 +329,10 @@ impl Writer {
             match &entry.record {
                 Record::Create { .. } => {
                     self.logs.insert(id, Arc::clone(&entry.log));
+                    self.catalog_bytes += state_bytes(&entry.log);
                 }
                 Record::Delete { name } => {
-                    self.logs.remove(&id);
+                    self.catalog_bytes -= self.logs.remove(&id).map_or(0, |log| state_bytes(&log));
                     self.deleting
                         .insert(entry.log.dir_name().to_owned(), (id, name.clone()));
                 }
@@ -275,8 +372,10 @@ impl Writer {
     }
 
     /// Goes on in the next file, beginning with the state of every partition. False if there is
-    /// no file to go on in; with `force` one is made beyond the set number.
-    async fn rotate(&mut self, record_bytes: usize, force: bool) -> Result<bool, FileError> {
+    /// no such file.
+    async fn rotate(&mut self, switch: Switch) -> Result<bool, FileError> {
+        /// The largest record that is not an append.
+        const SMALL_RECORD_BYTES: usize = 512;
         self.forget_deleted();
         // A partition that has come back since is no longer being deleted: the operations of its
         // new life may stand in older files.
@@ -285,22 +384,26 @@ impl Writer {
         for (id, name) in deleting.filter(|(id, _)| !self.logs.contains_key(id)) {
             catalog.push((*id, Record::Delete { name: name.clone() }));
         }
+        let deleting_bytes: usize = catalog.iter().map(|(_, r)| r.encoded_bytes_max()).sum();
+        let catalog_bytes = deleting_bytes + self.catalog_bytes;
+        let fits = |file_bytes: u64, record_bytes: usize| {
+            let needed = FRAMES_AT + frame_bytes(catalog_bytes) * 2 + frame_bytes(record_bytes);
+            needed + self.reserve(file_bytes) <= file_bytes
+        };
+        let files = &self.shared.files;
+        let file = match switch {
+            Switch::ForRecord(bytes) => files.take_next(|file| fits(file, bytes)),
+            Switch::LastResort => {
+                let fits = |file| fits(file, SMALL_RECORD_BYTES);
+                files.take_any(&self.shared, catalog_bytes, fits).await?
+            }
+        };
+        let Some(file) = file else {
+            return Ok(false);
+        };
         for (id, log) in &self.logs {
             catalog.push((*id, log.state_record()));
         }
-        let catalog_bytes: usize = catalog.iter().map(|(_, r)| r.encoded_bytes_max()).sum();
-        let needed = FRAMES_AT
-            + frame_bytes(catalog_bytes) * 2
-            + frame_bytes(record_bytes)
-            + 16 * FRAME_ALIGN;
-        let Some(file) = self
-            .shared
-            .files
-            .take_free(&self.shared, needed, force)
-            .await?
-        else {
-            return Ok(false);
-        };
         let sequence = self.position.file_sequence + 1;
         self.position = Position {
             file: file.clone(),
@@ -355,7 +458,7 @@ impl Writer {
         if begins {
             self.shared.housekeeping.notify_one();
         }
-        if !self.shared.files.has_free() && self.position.at * 2 > self.position.file.bytes {
+        if !self.shared.files.has_next() && self.position.at * 2 > self.position.file.bytes {
             self.shared.housekeeping.notify_one();
         }
         Ok(())
@@ -370,6 +473,10 @@ impl Writer {
     fn frame_max(&self) -> usize {
         self.shared.options.journal_frame_bytes_max
     }
+}
+
+fn state_bytes(log: &PartitionLog) -> usize {
+    log.state_record().encoded_bytes_max()
 }
 
 /// Breaks the circle from the queue over its entries' logs back to the queue; writes nothing.

@@ -12,7 +12,7 @@ use super::segment::Segment;
 use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::batch::{Batches, Header, Place, headers};
 use crate::config::TimestampType;
-use crate::error::{AppendError, FileError};
+use crate::error::{AppendError, FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::Record;
 use crate::producers::{Marker, Relation};
@@ -222,7 +222,7 @@ impl PartitionLog {
     fn check_descriptors(&self, state: &mut State) -> Result<(), AppendError> {
         let shared = &*self.shared;
         let is_open = state.active().is_some_and(|active| active.is_open());
-        if is_open || shared.open_files.load(Ordering::Relaxed) < shared.options.open_files_max {
+        if is_open || shared.descriptors.admit(&shared.env) {
             return Ok(());
         }
         shared.housekeeping.notify_one();
@@ -368,6 +368,7 @@ impl PartitionLog {
             Some(active) => {
                 active.size > 0
                     && (active.size + bytes > state.config.segment_bytes
+                        || active.size + bytes > self.shared.options.segment_bytes_max
                         || active.size + bytes > u64::from(u32::MAX >> 1)
                         || !active.can_hold(last.last_offset())
                         || index_is_full(active, state.config.segment_index_bytes)
@@ -397,9 +398,12 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         let shared = &*self.shared;
         if let Some(active) = state.segments.back_mut() {
-            active.finish(shared)?;
-            state.rolled_snapshot = Some(self.write_snapshot(state)?);
-            state.snapshot_at = Some(state.log_end);
+            // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
+            unless_out_of_space(active.finish(shared))?;
+            if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
+                state.rolled_snapshot = Some(snapshot);
+                state.snapshot_at = Some(state.log_end);
+            }
             if state.class == Durability::QuorumMemory {
                 shared.want_roll_sync();
             }

@@ -403,6 +403,8 @@ impl PartitionLog {
         match self.shared.env.disk.rename(&path, &to) {
             Ok(()) => self.shared.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+            // The longer name needs a directory block.
+            Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_there(name)?,
             Err(e) => return Err(FileError::new("rename", &path, e)),
         }
         Ok(())

@@ -4,6 +4,8 @@
 //! lock; `finish` raises the recovery point and queues the state record. Only when that record
 //! is durable may the journal files with the covered operations be used again.
 //! A failed sync ends the process, so a file that was taken counts as clean.
+//! A checkpoint needs no free disk space, because the journal depends on it: what can be derived
+//! from the log is left out on a full disk, and written by a later checkpoint.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -16,9 +18,9 @@ use chronik_io::fs::{File, OpenMode};
 use chronik_types::{Durability, Offset};
 use tokio::sync::oneshot;
 
-use super::{Gate, OWNER_FILE, PartitionLog, State};
+use super::{Gate, OWNER_FILE, PartitionLog, State, Written};
 use crate::epochs;
-use crate::error::FileError;
+use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers;
@@ -39,6 +41,8 @@ pub(crate) struct CheckpointWork {
     covered: u64,
     log_start: Offset,
     generation: u64,
+    /// Whether a full disk kept an index, the producer snapshot or the epochs from being written.
+    pub(crate) is_partial: bool,
 }
 
 impl CheckpointWork {
@@ -68,7 +72,15 @@ pub(crate) async fn sync(shared: &Shared, works: &[CheckpointWork]) {
         let Some((from, to)) = &work.rename else {
             continue;
         };
-        match disk.rename(from, to) {
+        let renamed = match disk.rename(from, to) {
+            // Recovery rebuilds a missing file.
+            Err(e) if chronik_io::is_out_of_space(&e) => match disk.remove_file(to) {
+                Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+                removed => removed,
+            },
+            renamed => renamed,
+        };
+        match renamed {
             Err(e) if !(e.kind() == ErrorKind::NotFound && work.log.is_deleted()) => {
                 fatal(shared, FileError::new("rename", to, e)).await;
             }
@@ -117,6 +129,24 @@ impl PartitionLog {
         self.begin(&mut state, everything).map(Some)
     }
 
+    /// For a recovery that cannot journal the operations again: takes what covers them, if there are
+    /// any. Once that is synced, [`Self::finish_recovery_checkpoint`] follows.
+    pub(crate) fn begin_recovery_checkpoint(
+        self: &Arc<Self>,
+    ) -> Result<Option<CheckpointWork>, FileError> {
+        let mut state = self.lock();
+        let has_operations = state.assigned > 0;
+        has_operations
+            .then(|| self.begin(&mut state, false))
+            .transpose()
+    }
+
+    /// The log's state record covers all of its operations from now on.
+    pub(crate) fn finish_recovery_checkpoint(&self, work: &CheckpointWork) {
+        let is_covered = self.cover(&mut self.lock(), work);
+        assert!(is_covered, "nothing changes a log during recovery");
+    }
+
     fn begin(
         self: &Arc<Self>,
         state: &mut State,
@@ -128,20 +158,21 @@ impl PartitionLog {
         let with_indexes = with_active
             && (everything || state.since_index_sync >= shared.options.index_sync_bytes);
         let (mut files, mut rename) = (Vec::new(), None);
-        let take_snapshot =
+        let wants_snapshot =
             with_indexes && state.snapshot_at != Some(state.log_end) && !state.segments.is_empty();
-        if take_snapshot {
-            files.push(self.write_snapshot(state)?);
+        if wants_snapshot {
+            files.extend(unless_out_of_space(self.write_snapshot(state))?);
         }
+        let take_snapshot = !files.is_empty();
         files.extend(state.rolled_snapshot.clone());
-        let take_epochs = state.epochs_dirty && state.dir_made;
-        if take_epochs {
-            let temporary = format!("{}.tmp", epochs::FILE_NAME);
-            let written = self.write_whole(&temporary, state.epochs.encode().into_bytes())?;
+        let wants_epochs = state.epochs_dirty && state.dir_made;
+        if wants_epochs && let Some(written) = self.write_epochs(state)? {
             rename = Some((written.0.clone(), self.dir.join(epochs::FILE_NAME)));
             files.push(written);
         }
-        let take_names = (state.names_dirty || take_epochs) && state.dir_made;
+        let take_epochs = rename.is_some();
+        let mut is_partial = wants_snapshot != take_snapshot || wants_epochs != take_epochs;
+        let take_names = (state.names_dirty || wants_epochs) && state.dir_made;
         if take_names {
             let path = self.dir.join(OWNER_FILE);
             let file = disk
@@ -152,8 +183,8 @@ impl PartitionLog {
         let count = state.segments.len();
         for (at, segment) in state.segments.iter_mut().enumerate() {
             let is_active = at + 1 == count;
-            if is_active && with_indexes {
-                segment.flush_indexes(shared)?;
+            if with_indexes || !is_active {
+                is_partial |= unless_out_of_space(segment.flush_indexes(shared))?.is_none();
             }
             if segment.dirty && (with_active || !is_active) {
                 files.push((
@@ -186,9 +217,10 @@ impl PartitionLog {
                 segment.times.set_clean();
             }
         }
-        if with_indexes {
+        if with_indexes && !is_partial {
             state.since_index_sync = 0;
         }
+        state.is_checkpoint_partial = is_partial;
         if take_snapshot {
             state.snapshot_at = Some(state.log_end);
         }
@@ -224,7 +256,20 @@ impl PartitionLog {
             covered: state.pending.map_or(state.assigned, |pending| pending - 1),
             log_start: state.log_start,
             generation: state.generation,
+            is_partial,
         })
+    }
+
+    /// Writes the leader epochs to a temporary file. On a full disk the outdated file is removed
+    /// instead, so that recovery rebuilds it from the log.
+    fn write_epochs(&self, state: &State) -> Result<Option<Written>, FileError> {
+        let temporary = format!("{}.tmp", epochs::FILE_NAME);
+        let bytes = state.epochs.encode().into_bytes();
+        let written = unless_out_of_space(self.write_whole(&temporary, bytes))?;
+        if written.is_none() {
+            self.remove_if_there(epochs::FILE_NAME)?;
+        }
+        Ok(written)
     }
 
     /// Everything in `work` is durable: raises the recovery point and queues the state record.
@@ -272,6 +317,7 @@ impl PartitionLog {
         let clean = oldest.is_none()
             && !(state.names_dirty && state.dir_made)
             && state.segments.iter().all(|segment| !segment.dirty)
+            && !state.is_checkpoint_partial
             && state.assigned == covered;
         if clean || state.gate == Gate::Deleted {
             state.listed_dirty = false;
@@ -367,7 +413,10 @@ impl PartitionLog {
             .map_err(failed)?;
         file.set_len(0).map_err(failed)?;
         let len = bytes.len() as u64;
-        file.write_at(&[Bytes::from(bytes)], 0).map_err(failed)?;
+        if let Err(error) = file.write_at(&[Bytes::from(bytes)], 0) {
+            self.remove_if_there(name)?;
+            return Err(failed(error));
+        }
         Ok((path, file, len))
     }
 }

@@ -22,7 +22,7 @@ use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, State};
 use crate::batch::{Batches, HEADER_BYTES, headers};
 use crate::config::LogConfig;
-use crate::error::FileError;
+use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{Operation, Place, Traced};
@@ -600,7 +600,7 @@ impl PartitionLog {
             })?;
             segment.size = good;
             for header in &notes {
-                segment.note(shared, header, interval)?;
+                unless_out_of_space(segment.note(shared, header, interval))?;
                 if state.epochs.assign(header.leader_epoch, header.base_offset) {
                     state.epochs_dirty = true;
                 }
@@ -615,7 +615,7 @@ impl PartitionLog {
         }
         segment.dirty = true;
         if !is_last {
-            segment.finish(shared)?;
+            unless_out_of_space(segment.finish(shared))?;
         }
         state.log_end = end;
         state.since_index_sync += good - believed;

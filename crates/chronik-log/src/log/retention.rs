@@ -144,7 +144,7 @@ impl State {
                 .config
                 .retention_bytes
                 .is_some_and(|most| total.saturating_sub(segment.size) >= most);
-            let below_start = next.is_some_and(|next| next <= self.log_start);
+            let below_start = end <= self.log_start;
             let goes = below_start || (by_policy && (too_old || too_much));
             if end > upto || !goes {
                 break;

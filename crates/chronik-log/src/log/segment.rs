@@ -1,7 +1,7 @@
 //! One segment of a log: the file of batches and its two indexes.
 //!
 //! Invariant: a file that was written stays open until its sync succeeded. Opened lazily; a
-//! descriptor that is only read is kept while fewer than the set number are open.
+//! descriptor that is only read is kept while at most half of the limit is in use.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -116,9 +116,8 @@ impl Segment {
             .disk
             .open(&self.path, OpenMode::CreateOrOpen)
             .map_err(|e| FileError::new("open", &self.path, e))?;
-        let before = shared.open_files.fetch_add(1, Ordering::Relaxed);
-        if before == shared.options.open_files_max / 2 {
-            // A checkpoint syncs what is dirty, and what is not can be closed.
+        shared.descriptors.note_opened();
+        if shared.descriptors.are_scarce() {
             shared.housekeeping.notify_one();
         }
         self.file = Some(Arc::clone(&file));
@@ -127,8 +126,7 @@ impl Segment {
 
     /// The file for reading: kept open if there is room for that.
     pub(super) fn file_to_read(&mut self, shared: &Shared) -> Result<Arc<dyn File>, FileError> {
-        let room = shared.open_files.load(Ordering::Relaxed) < shared.options.open_files_max;
-        if room || self.file.is_some() {
+        if !shared.descriptors.are_many() || self.file.is_some() {
             return self.file_to_write(shared);
         }
         shared
@@ -151,7 +149,7 @@ impl Segment {
     /// Closes the file unless it has unsynced bytes.
     pub(super) fn close_if_clean(&mut self, shared: &Shared) {
         if !self.dirty && self.file.take().is_some() {
-            shared.open_files.fetch_sub(1, Ordering::Relaxed);
+            shared.descriptors.note_closed();
         }
     }
 

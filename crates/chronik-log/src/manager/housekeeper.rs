@@ -1,4 +1,5 @@
-//! The housekeeper: checkpoints when the journal asks for one, prepares journal files.
+//! The housekeeper: checkpoints when the journal needs one, prepares journal files, closes segment
+//! files when descriptors are scarce.
 //!
 //! Woken by events; by a timer only while a full disk has put something off. A file that failed to
 //! sync ends the process.
@@ -8,9 +9,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_io::ExitCode;
+use chronik_io::sync::Mutex;
 use chronik_io::task::spawn_owner;
 use tokio::sync::{oneshot, watch};
 
+use super::Logs;
 use crate::error::{FileError, LogError};
 use crate::log::{PartitionLog, sync};
 use crate::shared::Shared;
@@ -18,11 +21,23 @@ use crate::shared::Shared;
 /// How long a full disk is given before what it put off is tried again.
 const PUT_OFF: Duration = Duration::from_secs(5);
 
-/// Logs that are synced together.
+/// The most logs that are synced together.
 const CHECKPOINT_LOGS: usize = 256;
 
+/// The logs in parts that are synced together: each opens up to five more files for that.
+pub(super) fn in_parts<'a>(
+    shared: &Shared,
+    logs: &'a [Arc<PartitionLog>],
+) -> std::slice::Chunks<'a, Arc<PartitionLog>> {
+    logs.chunks((shared.options.open_files_max / 8).clamp(1, CHECKPOINT_LOGS))
+}
+
 /// Runs until told to close.
-pub(super) async fn run(shared: Arc<Shared>, mut closed: watch::Receiver<bool>) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    logs: Arc<Mutex<Logs>>,
+    mut closed: watch::Receiver<bool>,
+) {
     loop {
         let again = async {
             if shared.is_put_off() {
@@ -36,7 +51,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut closed: watch::Receiver<bool>) 
             () = again => true,
             _ = closed.wait_for(|closed| *closed) => return,
         };
-        if let Err(error) = work(&shared, again).await {
+        if let Err(error) = work(&shared, &logs, again).await {
             if error.is_full() {
                 // Nothing was promised yet: journal files and indexes are tried again later.
                 tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");
@@ -52,19 +67,32 @@ pub(super) async fn run(shared: Arc<Shared>, mut closed: watch::Receiver<bool>) 
     }
 }
 
-async fn work(shared: &Arc<Shared>, again: bool) -> Result<(), FileError> {
-    match shared.files.prepare_ahead(shared).await {
-        // A checkpoint may free a file instead.
-        Err(error) if error.is_full() => {
-            tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
-        }
-        done => done?,
-    }
+async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(), FileError> {
+    shared.files.prepare_ahead(shared).await?;
     let due = shared.since_checkpoint() >= shared.options.checkpoint_bytes;
     // Each is asked, because asking takes it back.
     let asked = shared.wants_roll_sync() | (again && shared.takes_up_again());
-    if due || shared.files.wants_free() || asked {
+    if due || shared.files.wants_checkpoint() || asked {
         checkpoint(shared, false).await?;
+    }
+    if shared.descriptors.are_scarce() {
+        close_files(shared, logs).await?;
+    }
+    shared.descriptors.end_wait();
+    Ok(())
+}
+
+/// Closes the files that are synced. If too many remain, syncs those of `quorum-fsync` logs, and
+/// then those of `quorum-memory` logs too.
+async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), FileError> {
+    let logs: Vec<_> = logs.lock().by_id.values().cloned().collect();
+    for log in logs {
+        log.close_clean_files();
+    }
+    for everything in [false, true] {
+        if shared.descriptors.are_many() {
+            checkpoint(shared, everything).await?;
+        }
     }
     Ok(())
 }
@@ -96,8 +124,7 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
     // The file being written now is the oldest a concurrent append can go into.
     let mut needed_from = shared.files.current_sequence();
     let mut waits = Vec::new();
-    // In parts, because syncing opens indexes too, and a process may have so many files open.
-    for logs in shared.dirty().chunks(CHECKPOINT_LOGS) {
+    for logs in in_parts(shared, &shared.dirty()) {
         waits.extend(checkpoint_some(shared, logs, everything).await?);
     }
     for wait in waits {
@@ -130,6 +157,11 @@ async fn checkpoint_some(
     for log in logs {
         match log.begin_checkpoint(everything) {
             Ok(Some(work)) => {
+                if work.is_partial {
+                    let full = std::io::ErrorKind::StorageFull.into();
+                    let dir = shared.layout.partition(log.dir_name());
+                    put_off = Some((log.dir_name(), FileError::new("write to", &dir, full)));
+                }
                 work.start_writeback();
                 works.push(work);
             }
@@ -159,7 +191,7 @@ async fn checkpoint_some(
             shared.housekeeping.notify_one();
         }
         waits.extend(wait);
-        if shared.has_many_open_files() {
+        if shared.descriptors.are_many() {
             log.close_clean_files();
         }
     }

@@ -4,6 +4,9 @@
 //! cache, the journal's own tail into a new file. Only when that file is synced is its header
 //! written, the one durable marker that supersedes the old files. A crash before it starts over
 //! from the old ones. Keeps I1 and I13.
+//!
+//! A disk without space for that takes a second path, which needs none: the logs are synced as in a
+//! checkpoint, and only their states are written, to a journal file that is not in use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,9 +16,10 @@ use bytes::Bytes;
 use chronik_io::MOVE_ASIDE;
 use chronik_types::TopicName;
 
-use super::{Progress, RecoveryReport};
-use crate::error::{FileError, OpenError};
+use super::{Progress, RecoveryReport, housekeeper};
+use crate::error::{FileError, OpenError, unless_out_of_space};
 use crate::journal::file::{FRAMES_AT, FileHeader, JournalFile};
+use crate::journal::files::spare_bytes;
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
@@ -50,10 +54,26 @@ pub(super) async fn recover(
         chronik_io::task::blocking(move || replay(&shared, &progress)).await?
     };
     let Replayed {
-        mut recovered,
+        logs,
+        deleting,
+        report,
+        fresh,
         header,
         old,
     } = replayed;
+    if !fresh.keeps_operations {
+        checkpoint(shared, &logs).await?;
+    }
+    let finish = move || {
+        let position = fresh.finish(&logs, &deleting)?;
+        Ok::<_, FileError>(Recovered {
+            logs,
+            position,
+            deleting,
+            report,
+        })
+    };
+    let mut recovered = chronik_io::task::blocking(finish).await?;
     let sync = |path: &std::path::Path, e| FileError::new("sync", path, e);
     let path = recovered.position.file.path.clone();
     let file = Arc::clone(&recovered.position.file.file);
@@ -86,8 +106,29 @@ pub(super) async fn recover(
     Ok(recovered)
 }
 
+/// Syncs what was redone, so that the logs' states cover all operations.
+async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), FileError> {
+    for logs in housekeeper::in_parts(shared, logs) {
+        let mut works = Vec::new();
+        for log in logs {
+            works.extend(log.begin_recovery_checkpoint()?);
+        }
+        crate::log::sync(shared, &works).await;
+        for work in &works {
+            work.log.finish_recovery_checkpoint(work);
+            if work.is_partial {
+                shared.put_off();
+            }
+        }
+    }
+    Ok(())
+}
+
 struct Replayed {
-    recovered: Recovered,
+    logs: Vec<Arc<PartitionLog>>,
+    deleting: BTreeMap<String, (LogId, TopicName)>,
+    report: RecoveryReport,
+    fresh: Fresh,
     header: FileHeader,
     old: Old,
 }
@@ -109,7 +150,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         .map(|file| file.slot)
         .max()
         .map_or(1, |slot| slot + 1);
-    let scanned = Scanned::read(files, &progress.journal_bytes)?;
+    let mut scanned = Scanned::read(files, &progress.journal_bytes)?;
     if scanned.live.is_empty() {
         check_is_new(shared)?;
     }
@@ -131,9 +172,24 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         })
         .collect();
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
-    let file = JournalFile::prepare(disk, &dir, slot, bytes)?;
+    // Twice, because a power cut may have taken the same records from the segments.
+    let file = match shared.has_space_for(2 * bytes) {
+        true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
+        false => None,
+    };
+    let keeps_operations = file.is_some();
+    let file = match file {
+        Some(file) => file,
+        None => reuse_file(shared, &mut scanned, &found, slot)?,
+    };
     let sequence = scanned.last_sequence() + 1;
-    let mut fresh = Fresh::new(shared, file, sequence, scanned.next_frame);
+    let position = Position {
+        file,
+        file_sequence: sequence,
+        at: FRAMES_AT,
+        frame_sequence: scanned.next_frame,
+    };
+    let mut fresh = Fresh::new(shared, position, keeps_operations);
 
     let mut recovered_logs = Vec::new();
     let mut offline = Vec::new();
@@ -163,15 +219,10 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
                 PartitionLog::offline(Arc::clone(shared), key, &state)
             }
         };
-        let log = Arc::new(log);
-        fresh.add(*id, 0, &log.state_record())?;
         progress.logs_done.fetch_add(1, Ordering::Relaxed);
-        recovered_logs.push(log);
+        recovered_logs.push(Arc::new(log));
     }
     let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
-    for (id, name) in deleting.values() {
-        fresh.add(*id, 0, &Record::Delete { name: name.clone() })?;
-    }
     let strays = strays(shared, &recovered_logs)?;
     let clean = appends_redone == 0 && scanned.hole.is_none() && has_clean_mark(shared)?;
     let closed_with_broker_epoch = if clean {
@@ -203,18 +254,47 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         first_live: sequence,
         first_frame,
     };
-    let position = fresh.finish()?;
-    let recovered = Recovered {
+    Ok(Replayed {
         logs: recovered_logs,
-        position,
         deleting,
         report,
-    };
-    Ok(Replayed {
-        recovered,
+        fresh,
         header,
         old,
     })
+}
+
+/// A file for the states alone, on a disk without space for a new one. Unused files are cut to the
+/// size of a spare, which also leaves some space for the logs.
+fn reuse_file(
+    shared: &Shared,
+    scanned: &mut Scanned,
+    found: &[(LogId, Found, Option<Loss>)],
+    slot: u32,
+) -> Result<JournalFile, FileError> {
+    let states = found
+        .iter()
+        .map(|(_, found, _)| Record::State(found.state.clone()));
+    let deletions = scanned
+        .deleted
+        .values()
+        .map(|name| Record::Delete { name: name.clone() });
+    let catalog_bytes = states
+        .chain(deletions)
+        .map(|record| record.encoded_bytes_max())
+        .sum();
+    let needed = FRAMES_AT + 2 * frame_bytes(catalog_bytes) + 8 * FRAME_ALIGN;
+    let spare = spare_bytes(&shared.options, catalog_bytes);
+    for file in &mut scanned.dead {
+        file.shrink(spare)?;
+    }
+    if let Some(at) = scanned.dead.iter().position(|file| file.bytes >= needed) {
+        let file = scanned.dead.swap_remove(at);
+        file.clear()?;
+        return Ok(file);
+    }
+    // An earlier release kept no spare.
+    JournalFile::prepare(&*shared.env.disk, &shared.layout.journal(), slot, needed)
 }
 
 /// A journal is durable before the first partition is made. Partitions without one would pass for whole
@@ -240,7 +320,7 @@ fn recover_log(
     key: &PartitionKey,
     found: &Found,
     scanned: &Scanned,
-    fresh: &mut Fresh<'_>,
+    fresh: &mut Fresh,
     id: LogId,
 ) -> Result<PartitionLog, Failed> {
     PartitionLog::recover(
@@ -248,7 +328,10 @@ fn recover_log(
         key.clone(),
         found,
         &|place| scanned.fetch(place),
-        &mut |operation, record| fresh.add(id, operation, &record),
+        &mut |operation, record| match fresh.keeps_operations {
+            true => fresh.add(id, operation, &record),
+            false => Ok(()),
+        },
     )
 }
 
@@ -284,34 +367,30 @@ fn new_file_bytes(shared: &Shared, found: &[(LogId, Found, Option<Loss>)], delet
 }
 
 /// The new journal file while it is being filled.
-struct Fresh<'a> {
-    shared: &'a Shared,
+struct Fresh {
     position: Position,
+    /// Whether the operations that no checkpoint covers are written to it; else only states are.
+    keeps_operations: bool,
     frames: Option<Frames>,
+    frame_max: usize,
     first_frame: u64,
 }
 
-impl<'a> Fresh<'a> {
-    fn new(shared: &'a Shared, file: JournalFile, sequence: u64, frame_sequence: u64) -> Self {
-        let position = Position {
-            file,
-            file_sequence: sequence,
-            at: FRAMES_AT,
-            frame_sequence,
-        };
+impl Fresh {
+    fn new(shared: &Shared, position: Position, keeps_operations: bool) -> Self {
         Self {
-            shared,
+            first_frame: position.frame_sequence,
             position,
+            keeps_operations,
             frames: None,
-            first_frame: frame_sequence,
+            frame_max: shared.options.journal_frame_bytes_max,
         }
     }
 
     fn add(&mut self, id: LogId, operation: u64, record: &Record) -> Result<(), FileError> {
-        let frame_max = self.shared.options.journal_frame_bytes_max;
         let frames = self
             .frames
-            .get_or_insert_with(|| Frames::new(&self.position, self.first_frame, frame_max));
+            .get_or_insert_with(|| Frames::new(&self.position, self.first_frame, self.frame_max));
         frames.add(id, operation, record);
         if frames.bytes > 0 {
             self.write()?;
@@ -338,13 +417,24 @@ impl<'a> Fresh<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Position, FileError> {
+    /// Writes the state of every log, and the deletions that are under way.
+    fn finish(
+        mut self,
+        logs: &[Arc<PartitionLog>],
+        deleting: &BTreeMap<String, (LogId, TopicName)>,
+    ) -> Result<Position, FileError> {
+        for log in logs {
+            self.add(log.id(), 0, &log.state_record())?;
+        }
+        for (id, name) in deleting.values() {
+            self.add(*id, 0, &Record::Delete { name: name.clone() })?;
+        }
         self.write()?;
         Ok(self.position)
     }
 }
 
-/// Old files become free ones; more than may be kept are removed. A damaged journal is kept aside.
+/// Old files become free ones, of which the housekeeper removes the surplus. A damaged journal is kept aside.
 fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
     let disk = &*shared.env.disk;
     let mut free = Vec::new();
@@ -359,9 +449,7 @@ fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
             to.push(".damaged");
             disk.rename(&file.path, to.as_ref())
                 .map_err(failed("rename"))?;
-        } else if free.len() + 1 < shared.options.journal_files_max
-            && file.bytes == shared.options.journal_file_bytes
-        {
+        } else if file.bytes >= 8 * FRAME_ALIGN {
             free.push(file);
         } else {
             disk.remove_file(&file.path).map_err(failed("remove"))?;

@@ -257,28 +257,25 @@ async fn a_checkpoint_that_a_full_disk_put_off_is_tried_again_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_leaves_records_to_the_kernel_does_not_count_as_one_of_a_life() {
+async fn a_stop_on_a_full_disk_syncs_the_records_of_a_quorum_memory_log() {
     let world = SimWorld::new();
     let key = key("t", 0);
-    for is_full in [true, false] {
-        let (manager, _) = world.open().await;
-        let class = Durability::QuorumMemory;
-        let log = manager.get(key.topic_id, key.partition);
-        let create = || manager.create(key.clone(), class, LogConfig::default());
-        let log = log.unwrap_or_else(|| create().unwrap());
-        log.start_epoch(LeaderEpoch::new(if is_full { 1 } else { 2 }));
-        write(&log, 3, b"value");
-        if is_full {
-            let put_off = "*/t-0/leader-epoch-checkpoint.tmp";
-            world.disk.inject(put_off, Fault::ShortWrite);
-        }
-        let life = Some(BrokerEpoch::new(7));
-        manager.close_with_broker_epoch(life).await.unwrap();
-        world.disk.heal_all();
-        let (manager, report) = world.open().await;
-        assert_eq!(report.closed_with_broker_epoch, life.filter(|_| !is_full));
-        manager.close().await.unwrap();
-    }
+    let (manager, _) = world.open().await;
+    let log = manager.create(key.clone(), Durability::QuorumMemory, LogConfig::default());
+    let log = log.unwrap();
+    log.start_epoch(LeaderEpoch::new(1));
+    write(&log, 3, b"value");
+    let full = "*/t-0/leader-epoch-checkpoint.tmp";
+    world.disk.inject(full, Fault::ShortWrite);
+    let broker_epoch = Some(BrokerEpoch::new(7));
+    manager.close_with_broker_epoch(broker_epoch).await.unwrap();
+    world.disk.heal_all();
+    world.disk.crash_losing_unsynced();
+    let (manager, report) = world.open().await;
+    assert_eq!(report.closed_with_broker_epoch, broker_epoch);
+    let log = manager.get(key.topic_id, key.partition).unwrap();
+    assert_eq!(log.offsets().log_end, Offset::new(3));
+    assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(1)));
 }
 
 #[tokio::test(start_paused = true)]

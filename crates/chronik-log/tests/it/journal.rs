@@ -7,6 +7,9 @@ use chronik_types::{Durability, Offset};
 
 use crate::support::*;
 
+/// The small file that is kept for recovery.
+const SPARE_BYTES: u64 = 80 << 10;
+
 #[derive(Debug, Default)]
 struct Listener(Mutex<Vec<usize>>);
 
@@ -71,7 +74,10 @@ async fn a_journal_smaller_than_what_passes_through_it_is_recycled() {
     manager.flush().await;
     let stats = manager.stats();
     assert!(stats.journal_bytes > 4 << 20);
-    assert!(stats.journal_files_bytes <= 3 * (256 << 10), "{stats:?}");
+    assert!(
+        stats.journal_files_bytes <= 3 * (256 << 10) + SPARE_BYTES,
+        "{stats:?}"
+    );
     assert!(stats.files_recycled > 5, "{stats:?}");
     let before: Vec<_> = logs.iter().map(|log| read_all(log)).collect();
     drop((manager, logs));

@@ -5,6 +5,7 @@ mod copied;
 mod crash;
 mod derived;
 mod faults;
+mod full_disk;
 mod inspect;
 mod journal;
 mod paused_disk;

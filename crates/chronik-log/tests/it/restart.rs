@@ -359,7 +359,7 @@ async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it(
     let create = |n| manager.create(key("t", n), FSYNC, LogConfig::default());
     let logs: Vec<_> = (0..3).map(|n| create(n).unwrap()).collect();
     let mut written = 0;
-    while manager.stats().checkpoints < 3 || manager.stats().checkpoint_lag_bytes > 64 << 10 {
+    while written <= 2 * 64 || manager.stats().checkpoint_lag_bytes > 64 << 10 {
         manager.wait_for_journal_space().await;
         write(&logs[written % 3], 1, &[1; 16 << 10]);
         written += 1;
@@ -369,7 +369,7 @@ async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it(
             tokio::task::yield_now().await;
         }
     }
-    assert!(written > 2 * 64, "{written} x 16 KiB");
+    assert!(manager.stats().checkpoints >= 3, "{written} x 16 KiB");
     for log in &logs {
         write(log, 4, &[2; 16 << 10]);
     }

@@ -1,7 +1,7 @@
 //! Reading the segments back at start.
 //!
 //! Keeps I13: the log ends at the first batch that is not whole, if that is in the last segment and
-//! no later batch follows it; then the file is cut there and synced before anything relies on it.
+//! no later batch follows it; then the rest is zeroed and synced before anything relies on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -84,13 +84,15 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
         };
         items.extend(read.items);
         if last {
-            file.set_len(read.end).map_err(io_error("truncate", path))?;
             // After a failed sync the page cache may hold, as clean, what the disk never got: a
             // sync would write nothing. What is kept is written again before anything follows it.
             let kept = usize::try_from(read.end)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
-            file.commit(vec![bytes.slice(..kept)], 0)
+            // Zeros instead of a truncation: on a full disk the file's blocks would not come back.
+            let torn = bytes[kept..].iter().rposition(|byte| *byte != 0);
+            let zeros = vec![0; torn.map_or(0, |last| last + 1)];
+            file.commit(vec![bytes.slice(..kept), zeros.into()], 0)
                 .await
                 .map_err(io_error("rewrite", path))?;
             disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;

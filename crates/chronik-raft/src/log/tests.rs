@@ -128,6 +128,46 @@ async fn a_conflicting_suffix_stays_truncated_after_a_restart() {
     assert_eq!(all(&log).await, expected);
 }
 
+/// Another program takes every free byte.
+fn fill(disk: &SimDisk) {
+    let space = disk.incarnation().space(&dir()).expect("it is there");
+    disk.set_capacity(Some(space.total - space.available));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_takes_entries_across_restarts_wherever_the_segment_ends() {
+    for before in 1..60 {
+        let disk = disk();
+        let mut log = open(&disk, 2000).await.expect("opens");
+        for index in 0..before + 3 {
+            if index >= before {
+                disk.kill();
+                log = open(&disk, 2000).await.expect("opens");
+                fill(&disk);
+            }
+            let appended = log.blocking_append([entry(1, index)]);
+            let appended = tokio::time::timeout(std::time::Duration::from_secs(60), appended);
+            appended.await.expect("in time").expect("appended");
+        }
+        assert_eq!(last(&log).await, Some(log_id(1, before + 2)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_waits_for_disk_space() {
+    let disk = disk();
+    let _log = open(&disk, 2000).await.expect("opens");
+    let opened = SnapshotStore::open(env(&disk, no_exit()), dir()).await;
+    let (snapshots, _) = opened.expect("opens");
+    fill(&disk);
+    let (meta, image) = (crate::types::SnapshotMeta::default(), vec![7; 100].into());
+    let mut saving = std::pin::pin!(snapshots.save(&meta, &image));
+    let minute = std::time::Duration::from_secs(60);
+    assert!(tokio::time::timeout(minute, &mut saving).await.is_err());
+    disk.set_capacity(None);
+    saving.await.expect("saved");
+}
+
 #[tokio::test(start_paused = true)]
 async fn purged_segments_are_removed_and_the_rest_reads_back() {
     let disk = disk();

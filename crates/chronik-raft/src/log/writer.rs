@@ -2,6 +2,8 @@
 //!
 //! It takes everything that is queued, writes it as one batch, syncs once, and only then tells who
 //! waits. A write or sync that fails ends the process: nobody may believe anything after it.
+//! Segments are preallocated, and the last quarter of each is used only when a full disk allows no
+//! new one: elections and deletions then still work.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -17,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::frame::{BATCH_HEADER_LEN, HEADER_LEN, Item, batch_header, file_header};
 use super::recovery::{Recovered, Segment, Tail, segment_path};
+use crate::error::is_transient;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// What the writer is asked for.
@@ -52,7 +55,6 @@ pub(crate) struct LogWriter {
     progress: Arc<Progress>,
     closed: VecDeque<Segment>,
     tail: Option<Tail>,
-    capacity: u64,
     next_batch: u64,
     next_sequence: u64,
     state: State,
@@ -95,7 +97,6 @@ impl LogWriter {
             segment_bytes,
             progress,
             closed: recovered.closed.into(),
-            capacity: 0,
             tail: recovered.tail,
             next_batch: recovered.next_batch,
             next_sequence: recovered.next_sequence,
@@ -176,12 +177,14 @@ impl LogWriter {
         let body = Bytes::from(std::mem::take(&mut gathered.body.bytes));
         let len = (BATCH_HEADER_LEN + body.len()) as u64;
         let mut bufs = Vec::with_capacity(5);
-        let is_full = self
+        let roll_at = self.segment_bytes - self.segment_bytes / 4;
+        let mut has_rolled = false;
+        if self
             .tail
             .as_ref()
-            .is_none_or(|tail| tail.end + len > self.segment_bytes.max(self.capacity));
-        if is_full {
-            self.roll(len, durable, &mut bufs).await?;
+            .is_none_or(|tail| tail.end + len > roll_at)
+        {
+            has_rolled = self.roll(len, durable, &mut bufs).await?;
         }
         let header = batch_header(self.next_batch, &body);
         bufs.extend([header, body]);
@@ -192,7 +195,7 @@ impl LogWriter {
         let file = tail.file.clone();
         self.next_batch += 1;
         file.commit(bufs, end).await?;
-        if is_full {
+        if has_rolled {
             // The name counts once something in the file does.
             self.env.disk.sync_dir(&self.dir).await?;
         }
@@ -200,16 +203,21 @@ impl LogWriter {
     }
 
     /// Begins a new segment with the state so far. Its first bytes go out with the next batch, and may
-    /// survive a power cut without that: they must not tell of anything in it.
+    /// survive a power cut without that: they must not tell of anything in it. False if disk space or
+    /// a descriptor is lacking, and the current segment has to take the batch.
     async fn roll(
         &mut self,
         len: u64,
         durable: State,
         bufs: &mut Vec<Bytes>,
-    ) -> std::io::Result<()> {
+    ) -> std::io::Result<bool> {
         let sequence = self.next_sequence;
         let path = segment_path(&self.dir, sequence);
-        let file = self.env.disk.open(&path, OpenMode::CreateNew)?;
+        let can_continue = |error: &std::io::Error| self.tail.is_some() && is_transient(error);
+        let file = match self.env.disk.open(&path, OpenMode::CreateNew) {
+            Err(error) if can_continue(&error) => return Ok(false),
+            file => file?,
+        };
         let mut state = Writer::default();
         if let Some(purged) = durable.purged {
             Item::Purge(purged).write(&mut state);
@@ -222,8 +230,15 @@ impl LogWriter {
         }
         let state = Bytes::from(state.bytes);
         let first = (HEADER_LEN + BATCH_HEADER_LEN + state.len()) as u64;
-        self.capacity = self.segment_bytes.max(first + len);
-        match file.allocate(self.capacity) {
+        let capacity = (first + len + self.segment_bytes / 4).max(self.segment_bytes);
+        match file.allocate(capacity) {
+            Err(error) if can_continue(&error) => {
+                // Durably: recovery accepts a torn batch only in the last segment.
+                drop(file);
+                self.env.disk.remove_file(&path)?;
+                self.env.disk.sync_dir(&self.dir).await?;
+                return Ok(false);
+            }
             Err(error) if error.kind() != std::io::ErrorKind::Unsupported => return Err(error),
             _ => {}
         }
@@ -244,7 +259,7 @@ impl LogWriter {
         if let Some(old) = self.tail.replace(new) {
             self.closed.push_back(old.segment);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn finish(&mut self, gathered: Gathered) {

@@ -54,6 +54,8 @@ impl Handler for DeleteRecords {
         });
         let begun: Vec<Begun> = begun.collect();
         let is_durable = synced(&context, &begun, deadline.max(now + OWN_SYNC_MIN)).await;
+        // On a full disk this starts retention, which deletes the segments.
+        context.node.disk_space.refresh();
         let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
         for ((name, partition_index), deletion) in begun {
             let deleted = match deletion {

@@ -410,7 +410,7 @@ fn append(
         now: now.as_millis(),
     };
     let batch = validator.check(&request)?;
-    if node.disk_space.is_reserve_used(now.as_millis()) {
+    if !node.disk_space.admits(now.as_millis(), batch.len()) {
         return Err(Rejected::DiskReserve);
     }
     let instant = node.env.clock.now();

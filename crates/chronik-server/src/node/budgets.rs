@@ -4,9 +4,6 @@ use crate::replica::validator::DecompressionBudget;
 use crate::resources::memory_budget::Budget;
 use crate::settings::NodeConfig;
 
-/// Held for clients at most, where the settings do not say: this, or a quarter of memory.
-const BUDGET_BYTES_MAX: u64 = 256 << 20;
-
 /// What may be held for clients, by what for.
 pub(super) struct Budgets {
     pub(super) requests: Budget,
@@ -21,10 +18,7 @@ pub(super) struct Budgets {
 
 /// Of sixteen parts requests have six, the opening of batches two, replies five, connections three.
 pub(super) fn budgets(config: &NodeConfig) -> Budgets {
-    let total = config.memory_budget_bytes.unwrap_or_else(|| {
-        let quarter = chronik_io::memory_bytes().map_or(BUDGET_BYTES_MAX, |bytes| bytes / 4);
-        usize::try_from(quarter.min(BUDGET_BYTES_MAX)).unwrap_or(usize::MAX)
-    });
+    let total = config.memory_budget();
     let part = total / 16;
     Budgets {
         requests: Budget::new(part * 6),

@@ -8,6 +8,7 @@ use chronik_log::{LogManager, LogManagerOptions, Progress, RecoveryReport};
 use chronik_types::Durability;
 
 use super::StartError;
+use super::sizing::Sizing;
 use crate::replica::replication;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space;
@@ -35,13 +36,14 @@ pub(super) async fn recover(
     data_dir: &DataDir,
     progress: Arc<Progress>,
 ) -> Result<(LogManager, RecoveryReport), StartError> {
-    let options = LogManagerOptions {
+    let mut options = LogManagerOptions {
         // Compaction frees space, so it may go on where produce is refused already.
         cleaner_free_bytes_min: env.disk.space(&data_dir.path).map_or(0, |space| {
             disk_space::reserve_of(config.disk_reserve_bytes, space) / 2
         }),
         ..log_options(config)
     };
+    Sizing::new(env, config, &data_dir.path).limit_logs(&mut options);
     let (logs, report) = LogManager::open_with_progress(env, &data_dir.path, options, progress)
         .await
         .map_err(StartError::Log)?;

@@ -1,8 +1,8 @@
-//! Room on the disk: below a reserve produce is refused and nothing is copied, while reads and metadata
-//! go on. Others lead what they can meanwhile, which `lifecycle` sees to.
+//! Free disk space: below a reserve, produce is refused and nothing is replicated, while reads and
+//! metadata continue. `lifecycle` moves the leaderships to other nodes meanwhile.
 //!
-//! The metadata log must never meet a full disk (it would be fatal), so clients stop before. The
-//! filesystem is asked by those who write, at most once a second; a node at rest asks now and then.
+//! The space that the journal will still take counts as used. Appends check the filesystem once a
+//! second, and sooner when they may have used up what was free; a node at rest checks now and then.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -11,10 +11,17 @@ use std::time::Duration;
 use chronik_io::Env;
 use chronik_io::fs::Space;
 use chronik_io::sync::Mutex;
+use chronik_log::LogManager;
 use tokio::sync::Notify;
 
 /// How old the answer may be that an append relies on, in milliseconds.
 const AGE_MAX_MS: i64 = 1000;
+/// The same while appends are refused, so that freed space is noticed at once.
+const AGE_MAX_WHEN_FULL_MS: i64 = 10;
+/// What an append is assumed to take at least: it may create a directory and several files.
+const APPEND_BYTES_MIN: u64 = 16 << 10;
+/// A batch of this size may always cross into the reserve, which then shows as a full disk.
+const OVERSHOOT_BYTES_MIN: u64 = 2 << 20;
 /// How often a node asks to which nobody writes.
 const INTERVAL: Duration = Duration::from_secs(5);
 const GIB: u64 = 1 << 30;
@@ -31,11 +38,20 @@ fn is_used(available: u64, reserve: u64, was_used: bool) -> bool {
     available < reserve.saturating_add(more)
 }
 
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
 /// See the module's documentation.
 pub(crate) struct DiskSpace {
     env: Env,
     path: PathBuf,
     reserve: Option<u64>,
+    logs: Option<LogManager>,
+    /// Bytes above the reserve at the last check, less what was admitted since.
+    headroom: AtomicI64,
+    /// Notified when space is lacking.
+    shortage: Notify,
     latest: Mutex<Option<Space>>,
     reserve_used: AtomicBool,
     changed: Notify,
@@ -49,6 +65,9 @@ impl DiskSpace {
             env,
             path,
             reserve,
+            logs: None,
+            headroom: AtomicI64::new(0),
+            shortage: Notify::new(),
             latest: Mutex::new(None),
             reserve_used: AtomicBool::new(false),
             changed: Notify::new(),
@@ -56,11 +75,44 @@ impl DiskSpace {
         }
     }
 
-    /// Whether nothing may be written for clients at `now`, in wall-clock milliseconds.
-    pub(crate) fn is_reserve_used(&self, now: i64) -> bool {
+    /// Counts the space that the journal of these logs will still take as used.
+    pub(crate) fn with_journal(self, logs: LogManager) -> Self {
+        let logs = Some(logs);
+        Self { logs, ..self }
+    }
+
+    /// Whether `bytes` may be written for clients at `now`, in wall-clock milliseconds.
+    pub(crate) fn admits(&self, now: i64, bytes: usize) -> bool {
+        self.refresh_if_old(now);
+        if self.is_full() {
+            return false;
+        }
+        let bytes = bytes as u64;
+        let charge = signed(bytes.max(APPEND_BYTES_MIN));
+        if self.headroom.fetch_sub(charge, Ordering::Relaxed) >= charge {
+            return true;
+        }
+        self.refresh();
+        let fits = self.latest().is_none_or(|space| {
+            let overshoot = (reserve_of(self.reserve, space) / 4).max(OVERSHOOT_BYTES_MIN);
+            bytes <= self.usable(space).saturating_add(overshoot)
+        });
+        if self.is_full() || !fits {
+            self.shortage.notify_one();
+            return false;
+        }
+        self.headroom.fetch_sub(charge, Ordering::Relaxed);
+        true
+    }
+
+    fn refresh_if_old(&self, now: i64) {
         let asked = self.asked.load(Ordering::Relaxed);
+        let age_max = match self.is_full() {
+            true => AGE_MAX_WHEN_FULL_MS,
+            false => AGE_MAX_MS,
+        };
         // A clock that was set back asks at once, and one caller asks for all.
-        let is_due = now.saturating_sub(asked) >= AGE_MAX_MS || now < asked;
+        let is_due = now.saturating_sub(asked) >= age_max || now < asked;
         let order = Ordering::Relaxed;
         if is_due
             && self
@@ -70,7 +122,11 @@ impl DiskSpace {
         {
             self.refresh();
         }
-        self.reserve_used.load(Ordering::Relaxed)
+    }
+
+    /// Returns once space was lacking since the last call. For one caller, which frees what it can.
+    pub(crate) async fn shortage(&self) {
+        self.shortage.notified().await;
     }
 
     /// Whether nothing could be written for clients when the filesystem was last asked.
@@ -90,20 +146,37 @@ impl DiskSpace {
 
     /// What records may take of this space: nothing while produce is refused.
     pub(crate) fn usable(&self, space: Space) -> u64 {
-        let reserve = reserve_of(self.reserve, space);
         match self.is_full() {
             true => 0,
-            false => space.available.saturating_sub(reserve),
+            false => space
+                .available
+                .saturating_sub(self.reserve_with_journal(space)),
         }
+    }
+
+    fn reserve_with_journal(&self, space: Space) -> u64 {
+        let journal = self
+            .logs
+            .as_ref()
+            .map_or(0, LogManager::journal_growth_bytes);
+        reserve_of(self.reserve, space).saturating_add(journal)
     }
 
     /// Asks the filesystem once.
     pub(crate) fn refresh(&self) {
-        let Ok(space) = self.env.disk.space(&self.path) else {
+        // Some FUSE filesystems report no size. Writes are then tried until they fail.
+        let space = self.env.disk.space(&self.path).ok();
+        let Some(space) = space.filter(|space| space.total > 0) else {
+            self.headroom.store(i64::MAX, Ordering::Relaxed);
             return;
         };
-        let reserve = reserve_of(self.reserve, space);
+        let reserve = self.reserve_with_journal(space);
         let used = is_used(space.available, reserve, self.is_full());
+        let headroom = signed(space.available.saturating_sub(reserve));
+        self.headroom.store(headroom, Ordering::Relaxed);
+        if used {
+            self.shortage.notify_one();
+        }
         if self.reserve_used.swap(used, Ordering::Relaxed) != used {
             self.changed.notify_one();
             if used {

@@ -85,7 +85,14 @@ impl<'a> BrokerSettings<'a> {
         let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());
         let number = |name: &str| text(name).parse::<u64>().ok();
         let dedupe_bytes = number("log.cleaner.dedupe.buffer.size");
-        let dedupe_bytes = dedupe_bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        let mut dedupe_bytes = dedupe_bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        if self
+            .given("log.cleaner.dedupe.buffer.size")
+            .next()
+            .is_none()
+        {
+            dedupe_bytes = dedupe_bytes.map(|bytes| bytes.min(self.config.memory_budget() / 4));
+        }
         let rate = text("log.cleaner.io.max.bytes.per.second").parse::<f64>();
         MaintenanceOptions {
             producer_expiration_ms: number("producer.id.expiration.ms")

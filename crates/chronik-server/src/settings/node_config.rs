@@ -276,6 +276,15 @@ impl NodeConfig {
         told.unwrap_or(listener)
     }
 
+    /// `chronik.memory.budget.bytes`, by default a quarter of the memory, but at most 256 MiB.
+    pub(crate) fn memory_budget(&self) -> usize {
+        const DEFAULT_MAX: u64 = 256 << 20;
+        self.memory_budget_bytes.unwrap_or_else(|| {
+            let quarter = chronik_io::memory_bytes().map_or(DEFAULT_MAX, |bytes| bytes / 4);
+            usize::try_from(quarter.min(DEFAULT_MAX)).unwrap_or(usize::MAX)
+        })
+    }
+
     /// The text of a setting, where one was given.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.values

@@ -10,13 +10,20 @@ use crate::replica::partition::Partition;
 /// When a node looks first, at the latest; as Kafka, which leaves a start to what is urgent.
 const FIRST_MAX: Duration = Duration::from_secs(30);
 
-/// Deletes what the topics' retention does not keep, now and then.
+/// The pause after a pass that a lack of disk space caused.
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(250);
+
+/// Deletes what the topics' retention does not keep: now and then, and when disk space is lacking.
 pub(crate) async fn run(node: &Broker) {
     let interval = node.config.retention_check_interval;
-    tokio::time::sleep(interval.min(FIRST_MAX)).await;
-    let mut ticks = tokio::time::interval(interval);
+    let first = tokio::time::Instant::now() + interval.min(FIRST_MAX);
+    let mut ticks = tokio::time::interval_at(first, interval);
     loop {
-        ticks.tick().await;
+        let is_short = tokio::select! {
+            biased;
+            _ = ticks.tick() => false,
+            () = node.disk_space.shortage() => true,
+        };
         let mut waiting = Vec::new();
         for partition in node.replicas.all() {
             if apply(node, &partition).await {
@@ -28,6 +35,9 @@ pub(crate) async fn run(node: &Broker) {
             for partition in waiting {
                 apply(node, &partition).await;
             }
+        }
+        if is_short {
+            tokio::time::sleep(SHORTAGE_PAUSE).await;
         }
     }
 }

@@ -3,10 +3,13 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use chronik_client::Connection;
+use chronik_protocol::Codec;
 use chronik_testkit::Launcher;
 
 use crate::filesystem::{is_root, run, skip};
 use crate::node::{BINARY, Node, data_dir};
+use crate::wire::{batch, create_topic, fetch_request, produce, produce_request, read_all};
 
 /// Creates the topic `t` and writes one record to each of its partitions.
 fn create_and_produce(node: &Node, partitions: usize, flags: &[&str]) {
@@ -51,6 +54,45 @@ fn a_checkpoint_of_many_partitions_needs_neither_sync_file_range_nor_syncfs() {
     }
 }
 
+/// gVisor returns ENOSYS for a call that it lacks, and a seccomp profile often EPERM.
+#[tokio::test]
+async fn a_node_needs_none_of_the_optional_system_calls() {
+    const OPTIONAL: &str = "fallocate,fadvise64,preadv2,sendfile,mincore,flock,statx,statfs,\
+        getrandom,sysinfo,sched_getaffinity,sync_file_range,syncfs";
+    if Command::new("strace").arg("-V").output().is_err() {
+        return skip("a node in a sandbox", "strace is not installed");
+    }
+    let dir = data_dir();
+    let (data, trace) = (dir.path().join("data"), dir.path().join("trace"));
+    let mut written = Vec::new();
+    for error in ["ENOSYS", "EPERM"] {
+        let mut launcher = Launcher::new(BINARY, &data);
+        launcher.wrapper([
+            "strace",
+            "-Df",
+            "--seccomp-bpf",
+            &format!("--trace={OPTIONAL}"),
+            &format!("--inject={OPTIONAL}:error={error}"),
+            &format!("--output={}", trace.display()),
+        ]);
+        let node = Node(launcher.start().unwrap());
+        let connection = Connection::connect(&node.kafka).await.unwrap();
+        if written.is_empty() {
+            create_topic(&connection, "t", &[]).await;
+        }
+        // Large enough for a zero-copy read.
+        let value = vec![b'.'; 500_000];
+        let appended = produce(&connection, "t", batch(Codec::None, &value)).await;
+        let (code, offset) = appended.unwrap();
+        assert_eq!(code, 0, "{error}");
+        written.push((offset, value));
+        assert!(read_all(&connection, "t").await == written, "{error}");
+        let second = Node(launcher.spawn().unwrap());
+        second.wait_for_line("is in use by another process");
+        node.kill();
+    }
+}
+
 #[test]
 fn the_highest_zstd_level_takes_little_memory_for_a_small_record() {
     let dir = data_dir();
@@ -60,6 +102,34 @@ fn the_highest_zstd_level_takes_little_memory_for_a_small_record() {
     create_and_produce(&node, 1, &["--config", codec, "--config", level]);
     let grown = node.vm_hwm_kib() - before;
     assert!(grown < 32 << 10, "{grown} KiB");
+}
+
+/// The budget is what a cgroup of 128 MiB gives by default.
+#[tokio::test]
+async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128_mib() {
+    let dir = data_dir();
+    let mut launcher = Launcher::new(BINARY, dir.path());
+    launcher.setting("chronik.memory.budget.bytes", "33554432");
+    let node = Node(launcher.start().unwrap());
+    create_and_produce(&node, 200, &[]);
+    let records = batch(Codec::None, &vec![b'.'; 1_000_000]);
+    let mut clients = tokio::task::JoinSet::new();
+    for partition in 0..200 {
+        let (address, records) = (node.kafka.clone(), records.clone());
+        clients.spawn(async move {
+            let connection = Connection::connect(&address).await.unwrap();
+            let request = produce_request("t", partition, records);
+            let response = connection.call(&request, 9).await.unwrap();
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+            let mut request = fetch_request("t", 1, 1 << 20);
+            request.topics[0].partitions[0].partition = partition;
+            let response = connection.call(&request, 11).await.unwrap();
+            assert_eq!(response.responses[0].partitions[0].high_watermark, 2);
+        });
+    }
+    clients.join_all().await;
+    let peak = node.vm_hwm_kib();
+    assert!(peak < 128 << 10, "{peak} KiB");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //!
 //! Mounting needs root. Without it, and outside of CI, tests that need it say so by name and pass.
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -41,7 +42,7 @@ pub(crate) fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {error}");
 }
 
-/// ext4, of 64 MiB, unmounted when dropped.
+/// ext4 of 64 MiB unless stated otherwise, unmounted when dropped.
 pub(crate) struct Filesystem {
     /// Where the image and the mount point are.
     dir: tempfile::TempDir,
@@ -50,22 +51,40 @@ pub(crate) struct Filesystem {
 impl Filesystem {
     /// None where this user may not mount.
     pub(crate) fn new(test: &str) -> Option<Self> {
-        Self::mounted(test, "loop")
+        Self::ext4(test, 64 * MIB)
+    }
+
+    /// The same with a size of the caller's.
+    pub(crate) fn ext4(test: &str, bytes: u64) -> Option<Self> {
+        Self::mounted(test, "loop", bytes)
+    }
+
+    /// A tmpfs; none where this user may not mount.
+    pub(crate) fn tmpfs(test: &str, bytes: u64) -> Option<Self> {
+        if !is_root(test, "mount a filesystem") {
+            return None;
+        }
+        let filesystem = Self { dir: data_dir() };
+        std::fs::create_dir(filesystem.path()).unwrap();
+        run(Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "none"])
+            .arg(filesystem.path()));
+        Some(filesystem)
     }
 
     /// One whose power can be cut; none where this user may not mount.
     pub(crate) fn with_power(test: &str) -> Option<Self> {
-        Self::mounted(test, UNHURRIED)
+        Self::mounted(test, UNHURRIED, 64 * MIB)
     }
 
-    fn mounted(test: &str, options: &str) -> Option<Self> {
+    fn mounted(test: &str, options: &str, bytes: u64) -> Option<Self> {
         if !is_root(test, "mount a filesystem") {
             return None;
         }
         let filesystem = Self { dir: data_dir() };
         let image = filesystem.image();
         let file = std::fs::File::create(&image).unwrap();
-        file.set_len(64 * MIB).unwrap();
+        file.set_len(bytes).unwrap();
         std::fs::create_dir(filesystem.path()).unwrap();
         run(Command::new("mkfs.ext4")
             .args(["-q", "-m", "0"])
@@ -105,10 +124,27 @@ impl Filesystem {
     /// Fills it until `left` bytes are free.
     pub(crate) fn fill_but(&self, left: u64) {
         let file = std::fs::File::create(self.ballast()).unwrap();
-        let space = rustix::fs::statvfs(self.path()).unwrap();
-        let free = space.f_bavail * space.f_frsize;
+        let (free, _) = self.space();
         let flags = rustix::fs::FallocateFlags::empty();
         rustix::fs::fallocate(&file, flags, 0, free.checked_sub(left).unwrap()).unwrap();
+    }
+
+    /// Takes every byte that is free now, as another program would.
+    pub(crate) fn fill_completely(&self) {
+        let mut options = std::fs::File::options();
+        let file = options.create(true).append(true).open(self.ballast());
+        let mut file = file.unwrap();
+        for bytes in [1 << 20, 1 << 10] {
+            let block = vec![1; bytes];
+            while file.write_all(&block).is_ok() {}
+        }
+    }
+
+    /// Free bytes, and all bytes.
+    pub(crate) fn space(&self) -> (u64, u64) {
+        let space = rustix::fs::statvfs(self.path()).unwrap();
+        let block = space.f_frsize;
+        (space.f_bavail * block, space.f_blocks * block)
     }
 
     pub(crate) fn free(&self) {

@@ -20,6 +20,7 @@ mod node;
 mod readme;
 mod retention;
 mod sample;
+mod small_volumes;
 mod stop;
 mod traffic;
 mod wire;

@@ -63,7 +63,7 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
         Err(e)
             if matches!(
                 e.raw_os_error(),
-                Some(libc::EINVAL | libc::ENOSPC | libc::EDQUOT)
+                Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOSPC | libc::EDQUOT)
             ) =>
         {
             Ok(())

@@ -224,7 +224,7 @@ impl Partition {
     /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
     fn append_replicated(&self, records: &Bytes, epoch_max: LeaderEpoch) -> Result<(), Duration> {
         // What groups and the metadata need is what the reserve is kept for.
-        if !self.topic.is_internal() && self.is_disk_full() {
+        if !self.topic.is_internal() && !self.has_disk_space(records.len()) {
             return Err(DISK_FULL_PAUSE);
         }
         let wall = self.replication.clock.wall();
@@ -241,9 +241,9 @@ impl Partition {
         })
     }
 
-    fn is_disk_full(&self) -> bool {
+    fn has_disk_space(&self, bytes: usize) -> bool {
         let now = self.replication.clock.wall().as_millis();
-        self.replication.disk_space.is_reserve_used(now)
+        self.replication.disk_space.admits(now, bytes)
     }
 
     fn advance_to(self: &Arc<Self>, state: &mut State, progress: Progress) {

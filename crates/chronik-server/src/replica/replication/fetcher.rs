@@ -204,6 +204,10 @@ impl Fetcher {
                     if let Err(why) = conversation.take(self.leader, &bytes) {
                         return why;
                     }
+                    // Backpressure: records wait in memory for the journal, which all logs share.
+                    if let Some(stream) = conversation.streams.values().next() {
+                        stream.partition.log.wait_for_journal_space().await;
+                    }
                 }
                 Err(error) => return error.to_string(),
             }

@@ -1,0 +1,321 @@
+//! The set of journal files: those with operations that are still needed, and the free ones.
+//!
+//! Keeps the journal working on a disk without a free byte. There are at least three files: the one
+//! being written, one to switch to, and a spare that recovery can write its result to. The last two
+//! are small until the journal is in use. The writer takes the spare only as a last resort.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use chronik_io::sync::Mutex;
+use tokio::sync::Notify;
+
+use super::file::JournalFile;
+use super::frame::FRAME_ALIGN;
+use crate::config::LogManagerOptions;
+use crate::error::FileError;
+use crate::shared::Shared;
+
+const FILES_MIN: usize = 3;
+
+/// The journal's files. The lock is a leaf.
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    inner: Mutex<Inner>,
+    freed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// By sequence, oldest first; the last is the one being written.
+    live: VecDeque<(u64, JournalFile)>,
+    /// Smallest first.
+    free: Vec<JournalFile>,
+    last_slot: u32,
+    /// More than a start's own records were written, so full-size files are worth preparing.
+    in_use: bool,
+    /// The writer cannot continue without a new file or a checkpoint.
+    is_writer_blocked: bool,
+    /// Bytes of the state records of all partitions, with which every file begins.
+    catalog_bytes: usize,
+}
+
+/// The size of a small file: enough for the catalog, a checkpoint of every partition, and some
+/// operations. It grows in steps, so that the files are seldom replaced.
+pub(crate) fn spare_bytes(options: &LogManagerOptions, catalog_bytes: usize) -> u64 {
+    let catalog = (catalog_bytes as u64).next_power_of_two().max(FRAME_ALIGN);
+    let bytes = (4 * catalog + 16 * FRAME_ALIGN).max(options.journal_first_file_bytes / 16);
+    bytes.next_multiple_of(FRAME_ALIGN)
+}
+
+impl Files {
+    /// Takes over the files that recovery leaves.
+    pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
+        let mut inner = self.inner.lock();
+        let slots = free.iter().map(|file| file.slot);
+        inner.last_slot = slots.fold(current.1.slot, u32::max);
+        inner.live.push_back(current);
+        inner.free = free;
+        inner.free.sort_by_key(|file| file.bytes);
+    }
+
+    /// Returns true if the small files must grow.
+    pub(crate) fn set_catalog_bytes(&self, options: &LogManagerOptions, bytes: usize) -> bool {
+        let before = std::mem::replace(&mut self.inner.lock().catalog_bytes, bytes);
+        spare_bytes(options, bytes) > spare_bytes(options, before)
+    }
+
+    /// Whether the writer is blocked, or has no file to switch to while a checkpoint could free one.
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.is_writer_blocked || (inner.next().is_none() && inner.live.len() > 1)
+    }
+
+    /// Called by the writer after a write: true once, when a further file is to be prepared.
+    pub(crate) fn note_use(&self, at: u64, file_bytes: u64) -> bool {
+        /// A start's own records fit below.
+        const AT_REST_BYTES: u64 = 256 << 10;
+        let is_used = at > AT_REST_BYTES || at * 2 > file_bytes;
+        let mut inner = self.inner.lock();
+        let begins = is_used && !inner.in_use;
+        inner.in_use |= is_used;
+        begins
+    }
+
+    /// While the writer is blocked, the housekeeper must supply a file or a checkpoint, however
+    /// little was written.
+    pub(crate) fn set_writer_blocked(&self, is_blocked: bool) {
+        let mut inner = self.inner.lock();
+        inner.is_writer_blocked = is_blocked;
+        inner.in_use |= is_blocked;
+    }
+
+    /// Whether there is a file to switch to besides the spare.
+    pub(crate) fn has_next(&self) -> bool {
+        self.inner.lock().next().is_some()
+    }
+
+    /// Whether a checkpoint can free a file.
+    pub(crate) fn has_older_live(&self) -> bool {
+        self.inner.lock().live.len() > 1
+    }
+
+    /// Waits until a file was freed or prepared.
+    pub(crate) async fn freed(&self) {
+        self.freed.notified().await;
+    }
+
+    /// Takes the largest free file if its size `fits`, but not the spare.
+    pub(crate) fn take_next(&self, fits: impl Fn(u64) -> bool) -> Option<JournalFile> {
+        let mut inner = self.inner.lock();
+        let is_fit = inner.next().is_some_and(|file| fits(file.bytes));
+        inner.free.pop_if(|_| is_fit)
+    }
+
+    /// The last resort: takes the spare if its size `fits`, and otherwise prepares a small file.
+    /// `None` if the disk is full.
+    pub(crate) async fn take_any(
+        &self,
+        shared: &Shared,
+        catalog_bytes: usize,
+        fits: impl Fn(u64) -> bool,
+    ) -> Result<Option<JournalFile>, FileError> {
+        let largest = self.inner.lock().free.pop_if(|file| fits(file.bytes));
+        if largest.is_some() {
+            return Ok(largest);
+        }
+        let bytes = spare_bytes(&shared.options, catalog_bytes);
+        self.prepare(shared, bytes).await
+    }
+
+    /// Adds the file that the writer switches to; returns the oldest sequence still needed.
+    pub(crate) fn push_live(&self, sequence: u64, file: JournalFile) -> u64 {
+        let mut inner = self.inner.lock();
+        inner.live.push_back((sequence, file));
+        inner.live.front().map_or(sequence, |oldest| oldest.0)
+    }
+
+    /// The sequence of the file being written.
+    pub(crate) fn current_sequence(&self) -> u64 {
+        self.inner.lock().live.back().map_or(0, |current| current.0)
+    }
+
+    /// Frees the files with sequences below `needed_from`, never the one being written, and erases
+    /// their headers: recovery reads no file without one. Returns how many.
+    pub(crate) async fn recycle(
+        &self,
+        shared: &Shared,
+        needed_from: u64,
+    ) -> Result<usize, FileError> {
+        let mut count = 0;
+        while let Some(file) = self.oldest_covered(needed_from) {
+            count += 1;
+            // Only then may the writer have it: its own header must not meet this write.
+            file.erase_header().await?;
+            let mut inner = self.inner.lock();
+            inner.live.pop_front();
+            inner.add_free(file);
+            self.freed.notify_one();
+        }
+        self.remove_surplus(shared)?;
+        Ok(count)
+    }
+
+    fn oldest_covered(&self, needed_from: u64) -> Option<JournalFile> {
+        let inner = self.inner.lock();
+        let is_covered = inner.live.len() > 1 && inner.live[0].0 < needed_from;
+        is_covered.then(|| inner.live[0].1.clone())
+    }
+
+    /// Prepares the files that are missing, as far as the disk has space for them.
+    pub(crate) async fn prepare_ahead(&self, shared: &Shared) -> Result<(), FileError> {
+        loop {
+            self.remove_surplus(shared)?;
+            let missing = self.inner.lock().missing(&shared.options);
+            let bytes = match missing {
+                Some(Missing::Small(bytes)) => bytes,
+                Some(Missing::FullSize(bytes)) if shared.has_space_for(bytes) => bytes,
+                Some(Missing::FullSize(_)) | None => return Ok(()),
+            };
+            let Some(file) = self.prepare(shared, bytes).await? else {
+                return Ok(());
+            };
+            self.inner.lock().add_free(file);
+            self.freed.notify_one();
+        }
+    }
+
+    /// `None` if the disk is full.
+    async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<Option<JournalFile>, FileError> {
+        let slot = {
+            let mut inner = self.inner.lock();
+            inner.last_slot += 1;
+            inner.last_slot
+        };
+        let disk = Arc::clone(&shared.env.disk);
+        let dir = shared.layout.journal();
+        let prepared = {
+            let (disk, dir) = (Arc::clone(&disk), dir.clone());
+            chronik_io::task::blocking(move || JournalFile::prepare(&*disk, &dir, slot, bytes))
+        };
+        let made = match prepared.await {
+            Err(error) if error.is_full() => {
+                // The logger name is an interface, and older than this module.
+                tracing::warn!(target: "chronik_log::manager::housekeeper", event = "journal_file_missing", %error, "cannot preallocate the next journal file");
+                return Ok(None);
+            }
+            made => made?,
+        };
+        made.file
+            .sync()
+            .await
+            .map_err(|e| FileError::new("sync", &made.path, e))?;
+        disk.sync_dir(&dir)
+            .await
+            .map_err(|e| FileError::new("sync", &dir, e))?;
+        Ok(Some(made))
+    }
+
+    /// Removes the free files that better ones have replaced.
+    fn remove_surplus(&self, shared: &Shared) -> Result<(), FileError> {
+        loop {
+            let Some(file) = self.inner.lock().take_surplus(&shared.options) else {
+                return Ok(());
+            };
+            let removed = shared.env.disk.remove_file(&file.path);
+            removed.map_err(|e| FileError::new("remove", &file.path, e))?;
+        }
+    }
+
+    /// Live files, free files, and the bytes of all of them.
+    pub(crate) fn usage(&self) -> (usize, usize, u64) {
+        let inner = self.inner.lock();
+        let bytes = inner.all().map(|file| file.bytes).sum();
+        (inner.live.len(), inner.free.len(), bytes)
+    }
+
+    /// Bytes of the full-size files that are still to be prepared under load.
+    pub(crate) fn growth_bytes(&self, options: &LogManagerOptions) -> u64 {
+        let inner = self.inner.lock();
+        let missing = files_max(options).saturating_sub(inner.full_size_count(options));
+        missing as u64 * inner.full_size(options)
+    }
+}
+
+/// A file to prepare, with its size.
+enum Missing {
+    Small(u64),
+    FullSize(u64),
+}
+
+fn files_max(options: &LogManagerOptions) -> usize {
+    options.journal_files_max.max(2)
+}
+
+impl Inner {
+    fn all(&self) -> impl Iterator<Item = &JournalFile> {
+        self.live.iter().map(|live| &live.1).chain(&self.free)
+    }
+
+    fn add_free(&mut self, file: JournalFile) {
+        let at = self.free.partition_point(|free| free.bytes < file.bytes);
+        self.free.insert(at, file);
+    }
+
+    /// The file that the writer switches to: the largest, as long as another one remains.
+    fn next(&self) -> Option<&JournalFile> {
+        self.free.last().filter(|_| self.free.len() > 1)
+    }
+
+    fn full_size(&self, options: &LogManagerOptions) -> u64 {
+        let bytes = options.journal_file_bytes.next_multiple_of(FRAME_ALIGN);
+        bytes.max(spare_bytes(options, self.catalog_bytes))
+    }
+
+    /// The index of the smallest free file that is large enough for a recovery.
+    fn spare(&self, options: &LogManagerOptions) -> Option<usize> {
+        let least = spare_bytes(options, self.catalog_bytes);
+        self.free.iter().position(|file| file.bytes >= least)
+    }
+
+    fn large_enough_count(&self, options: &LogManagerOptions) -> usize {
+        let least = spare_bytes(options, self.catalog_bytes);
+        self.all().filter(|file| file.bytes >= least).count()
+    }
+
+    /// The spare is not counted, whatever its size.
+    fn full_size_count(&self, options: &LogManagerOptions) -> usize {
+        let full_size = self.full_size(options);
+        let spare = self.spare(options).map(|at| self.free[at].slot);
+        let counted = |file: &&JournalFile| file.bytes == full_size && Some(file.slot) != spare;
+        self.all().filter(counted).count()
+    }
+
+    fn missing(&self, options: &LogManagerOptions) -> Option<Missing> {
+        if self.large_enough_count(options) < FILES_MIN || self.spare(options).is_none() {
+            return Some(Missing::Small(spare_bytes(options, self.catalog_bytes)));
+        }
+        let full_size = self.full_size(options);
+        // A node at rest needs none, and its start should not wait for one being filled.
+        let is_missing = self.in_use
+            && self.next().is_none_or(|next| next.bytes < full_size)
+            && self.full_size_count(options) < files_max(options);
+        is_missing.then_some(Missing::FullSize(full_size))
+    }
+
+    fn take_surplus(&mut self, options: &LogManagerOptions) -> Option<JournalFile> {
+        let (least, full_size) = (
+            spare_bytes(options, self.catalog_bytes),
+            self.full_size(options),
+        );
+        let (spare, large_enough) = (self.spare(options)?, self.large_enough_count(options));
+        let has_too_many = self.full_size_count(options) > files_max(options);
+        let is_surplus = |bytes: u64| match bytes {
+            _ if bytes < least => large_enough >= FILES_MIN,
+            _ => large_enough > FILES_MIN && (bytes != full_size || has_too_many),
+        };
+        let mut others = (0..self.free.len()).filter(|at| *at != spare);
+        let at = others.find(|at| is_surplus(self.free[*at].bytes))?;
+        Some(self.free.remove(at))
+    }
+}

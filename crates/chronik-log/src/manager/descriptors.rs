@@ -1,0 +1,65 @@
+//! Keeps the number of open segment files within `open_files_max`.
+//!
+//! A file with unsynced bytes stays open until a checkpoint has synced it. An append that finds the
+//! limit reached, or nearly reached, has the housekeeper sync and close files.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_io::{Env, Wait, WaitCause};
+
+/// The count of open segment files.
+#[derive(Debug)]
+pub(crate) struct Descriptors {
+    open: AtomicUsize,
+    max: usize,
+    /// From a refused append until files were closed.
+    refusing: Mutex<Option<Wait>>,
+}
+
+impl Descriptors {
+    pub(crate) fn new(max: usize) -> Self {
+        Self {
+            open: AtomicUsize::new(0),
+            max,
+            refusing: Mutex::default(),
+        }
+    }
+
+    fn open(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_opened(&self) {
+        self.open.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_closed(&self) {
+        self.open.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Whether files without unsynced bytes are to be closed, and readers keep none open.
+    pub(crate) fn are_many(&self) -> bool {
+        self.open() > self.max / 2
+    }
+
+    /// Whether the housekeeper must close files before appends are refused.
+    pub(crate) fn are_scarce(&self) -> bool {
+        self.open() >= self.max - self.max / 8
+    }
+
+    /// Whether an append may open one more. A refusal counts as a wait until [`Self::end_wait`].
+    pub(crate) fn admit(&self, env: &Env) -> bool {
+        let is_admitted = self.open() < self.max;
+        if !is_admitted {
+            let mut refusing = self.refusing.lock();
+            refusing.get_or_insert_with(|| env.waiting_for(WaitCause::FileDescriptors));
+        }
+        is_admitted
+    }
+
+    /// Ends the wait if appends are admitted again.
+    pub(crate) fn end_wait(&self) {
+        self.refusing.lock().take_if(|_| self.open() < self.max);
+    }
+}

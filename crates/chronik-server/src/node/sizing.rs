@@ -1,0 +1,89 @@
+//! Limits the journal, the segments and the metadata log to what a small volume or a small memory
+//! budget allows. From a volume of 16 GiB and a budget of 256 MiB on, the defaults are unchanged.
+
+use std::path::Path;
+
+use chronik_io::Env;
+use chronik_log::LogManagerOptions;
+use chronik_raft::RaftOptions;
+
+use crate::settings::NodeConfig;
+
+const MIB: u64 = 1 << 20;
+
+/// What the node has, in bytes.
+pub(super) struct Sizing {
+    volume: u64,
+    memory_budget: u64,
+}
+
+impl Sizing {
+    pub(super) fn new(env: &Env, config: &NodeConfig, data_dir: &Path) -> Self {
+        let total = env.disk.space(data_dir).map(|space| space.total);
+        Self {
+            volume: total.ok().filter(|total| *total > 0).unwrap_or(u64::MAX),
+            memory_budget: config.memory_budget() as u64,
+        }
+    }
+
+    /// The journal takes at most a sixteenth of the volume, and so does one segment: retention and
+    /// DeleteRecords free whole segments only.
+    pub(super) fn limit_logs(&self, options: &mut LogManagerOptions) {
+        let sixteenth = self.volume / 16;
+        let file = whole_mib(sixteenth / options.journal_files_max as u64);
+        lower(&mut options.journal_file_bytes, file);
+        lower(&mut options.journal_first_file_bytes, file);
+        lower(&mut options.checkpoint_bytes, file / 2);
+        lower(&mut options.segment_bytes_max, whole_mib(sixteenth));
+        let buffered = whole_mib(self.memory_budget / 4);
+        lower(&mut options.pending_bytes_max, buffered);
+        lower(&mut options.recent_bytes, buffered);
+    }
+
+    /// The entries since the last snapshot are both on the volume and in memory.
+    pub(super) fn limit_metadata_log(&self, options: &mut RaftOptions) {
+        lower(&mut options.segment_bytes, whole_mib(self.volume / 128));
+        let log_bytes = (self.volume / 64).min(self.memory_budget / 8);
+        lower(&mut options.snapshots.log_bytes, whole_mib(log_bytes));
+    }
+}
+
+/// Rounds down, but to no less than 1 MiB.
+fn whole_mib(bytes: u64) -> u64 {
+    (bytes / MIB).max(1) * MIB
+}
+
+fn lower(value: &mut u64, max: u64) {
+    *value = max.min(*value);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limited(volume_mib: u64, budget_mib: u64) -> LogManagerOptions {
+        let sizing = Sizing {
+            volume: volume_mib * MIB,
+            memory_budget: budget_mib * MIB,
+        };
+        let mut options = LogManagerOptions::default();
+        sizing.limit_logs(&mut options);
+        options
+    }
+
+    #[test]
+    fn only_a_small_machine_lowers_the_defaults() {
+        let large = LogManagerOptions {
+            segment_bytes_max: 1 << 30,
+            ..LogManagerOptions::default()
+        };
+        assert_eq!(limited(16 << 10, 256), large);
+        let small = limited(128, 32);
+        let sizes = [
+            small.journal_file_bytes,
+            small.segment_bytes_max,
+            small.pending_bytes_max,
+        ];
+        assert_eq!(sizes, [2 * MIB, 8 * MIB, 8 * MIB]);
+    }
+}

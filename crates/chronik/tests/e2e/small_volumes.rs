@@ -1,0 +1,141 @@
+//! Small volumes with default settings: filled by producers or by another program, then a crash.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::Connection;
+use chronik_protocol::Codec;
+use chronik_types::ErrorCode;
+
+use crate::filesystem::{Filesystem, MIB};
+use crate::node::Node;
+use crate::wire::{
+    READ_MAX, batch, create_topic, delete_request, deleted, fetch_request, produce, produce_request,
+};
+
+const STORAGE_ERROR: i16 = ErrorCode::KafkaStorageError.code();
+
+fn batch_of(bytes: u64) -> Bytes {
+    batch(Codec::None, &vec![b'.'; usize::try_from(bytes).unwrap()])
+}
+
+async fn connect(node: &Node) -> Connection {
+    Connection::connect(&node.kafka).await.unwrap()
+}
+
+/// Produces to `t` until the node refuses; returns the log end offset.
+async fn produce_until_full(connection: &Connection) -> i64 {
+    let request = produce_request("t", 0, batch_of(1_000_000));
+    let mut end = 0;
+    loop {
+        let response = connection.call(&request, 9).await.unwrap();
+        let result = &response.responses[0].partition_responses[0];
+        if result.error_code != 0 {
+            assert_eq!(result.error_code, STORAGE_ERROR);
+            let message = result.error_message.as_deref().unwrap();
+            assert!(message.contains("disk full"), "{message}");
+            return end;
+        }
+        end = result.base_offset + 1;
+    }
+}
+
+/// Retries as a producer does until the node has freed space.
+async fn produce_when_freed(connection: &Connection, topic: &str) {
+    let retry = async {
+        loop {
+            match produce(connection, topic, batch_of(1_000_000)).await {
+                Some((0, _)) => return,
+                refused => assert_eq!(refused, Some((STORAGE_ERROR, -1))),
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let taken = tokio::time::timeout(READ_MAX, retry).await;
+    taken.expect("the node takes writes again");
+}
+
+/// Kills the node and starts it again; `t` still ends at `end`, and its last record is served.
+async fn crash(node: Node, disk: &Filesystem, end: i64, to_last_byte: bool) -> (Node, Connection) {
+    node.kill();
+    if to_last_byte {
+        disk.fill_completely();
+    }
+    let node = Node::start(&disk.data());
+    if to_last_byte {
+        disk.fill_completely();
+    }
+    let connection = connect(&node).await;
+    let request = fetch_request("t", end - 1, 1 << 20);
+    let response = connection.call(&request, 11).await.unwrap();
+    let data = &response.responses[0].partitions[0];
+    assert_eq!((data.error_code, data.high_watermark), (0, end));
+    assert!(data.records.as_ref().unwrap().len() > 1_000_000);
+    (node, connection)
+}
+
+async fn delete_records(connection: &Connection, below: i64) {
+    let mut request = delete_request(&[("t", 0)], 30_000);
+    request.topics[0].partitions[0].offset = below;
+    let response = connection.call(&request, 2).await.unwrap();
+    assert_eq!(deleted(&response), [(0, below)]);
+}
+
+async fn survives_being_full(disk: &Filesystem) {
+    let node = Node::start(&disk.data());
+    let connection = connect(&node).await;
+    create_topic(&connection, "t", &[]).await;
+    create_topic(&connection, "other", &[]).await;
+    let end = produce_until_full(&connection).await;
+    let (free, total) = disk.space();
+    let reserve = total / 20;
+    assert!(
+        (reserve / 2..reserve * 3).contains(&free),
+        "{free} of {total} bytes are free"
+    );
+
+    let (node, connection) = crash(node, disk, end, false).await;
+    delete_records(&connection, end / 4).await;
+    produce_when_freed(&connection, "t").await;
+
+    let (node, connection) = crash(node, disk, end + 1, true).await;
+    delete_records(&connection, end / 2).await;
+    produce_when_freed(&connection, "t").await;
+
+    let (node, connection) = crash(node, disk, end + 2, true).await;
+    let (code, output) = node.command(&["topic", "delete", "t"]);
+    assert_eq!(code, Some(0), "{output}");
+    produce_when_freed(&connection, "other").await;
+    assert_eq!(node.terminate(), Some(0));
+}
+
+#[tokio::test]
+async fn a_full_tmpfs_of_128_mib_restarts_serves_reads_and_frees_what_is_deleted() {
+    if let Some(disk) = Filesystem::tmpfs("a full tmpfs", 128 * MIB) {
+        survives_being_full(&disk).await;
+    }
+}
+
+#[tokio::test]
+async fn a_full_ext4_of_128_mib_restarts_serves_reads_and_frees_what_is_deleted() {
+    if let Some(disk) = Filesystem::ext4("a full ext4", 128 * MIB) {
+        survives_being_full(&disk).await;
+    }
+}
+
+#[tokio::test]
+async fn a_record_larger_than_the_journal_is_written_if_it_fits_the_volume() {
+    let Some(disk) = Filesystem::tmpfs("a large record", 128 * MIB) else {
+        return;
+    };
+    let node = Node::start(&disk.data());
+    let connection = connect(&node).await;
+    create_topic(&connection, "t", &[("max.message.bytes", "67108864")]).await;
+    let large = batch_of(63 * MIB);
+    assert_eq!(produce(&connection, "t", large.clone()).await, Some((0, 0)));
+    let refused = produce(&connection, "t", large).await;
+    assert_eq!(refused, Some((STORAGE_ERROR, -1)));
+    let small = produce(&connection, "t", batch_of(1_000_000)).await;
+    assert_eq!(small, Some((0, 1)));
+    crash(node, &disk, 2, true).await;
+}
