@@ -254,10 +254,7 @@ impl PartitionLog {
         let shared = &*self.shared;
         let segment = &mut state.segments[at];
         let relative = to.get() - segment.base.get();
-        let entry = segment.offsets.last_where(&*shared.env.disk, |entry| {
-            i64::from(entry.relative) < relative
-        })?;
-        let from = entry.map_or(0, |entry| u64::from(entry.position));
+        let from = segment.seek(shared, |entry| i64::from(entry.relative) < relative)?;
         let mut end = segment.base;
         let mut cut = to;
         let position = segment.scan(shared)?.headers(from, |header, _| {

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, read_up_to};
 use chronik_types::Offset;
 
+use super::scan::SegmentScan;
 use super::{Gate, PartitionLog, State};
 use crate::batch::{HEADER_BYTES, Header, headers};
 use crate::error::{FileError, ReadError};
@@ -316,7 +317,12 @@ impl PartitionLog {
                 let relative = from.get() - place.base.get();
                 let disk = &*self.shared.env.disk;
                 let entry = index.last_where(disk, |e| i64::from(e.relative) <= relative)?;
-                entry.map_or(0, |entry| u64::from(entry.position))
+                let scan = SegmentScan {
+                    file: Arc::clone(&place.file),
+                    path: place.path.clone(),
+                    size: place.size,
+                };
+                scan.position_of(place.base, entry)?
             }
         };
         while position < place.size {

@@ -474,6 +474,16 @@ impl PartitionLog {
             }
             self.cut_files(state, found.cut)?;
         }
+        if reaches && !matches!(self.dir_owner()?, DirOwner::Own) {
+            // The journal has a recovery point in this directory, so it is this log's.
+            state.dir_made = false;
+            self.make_dir(state)?;
+            tracing::warn!(
+                event = "partition_metadata_rebuilt",
+                log = self.dir_name,
+                "rewrote a missing or corrupt partition.metadata"
+            );
+        }
         let count = state.segments.len();
         for (at, segment) in state.segments.iter_mut().enumerate() {
             Self::reload_timestamps(shared, segment, at + 1 == count)?;
@@ -639,19 +649,28 @@ impl PartitionLog {
         } else {
             u64::MAX
         };
-        let from = segment
-            .offsets
-            .last_where(&*shared.env.disk, |entry| {
-                u64::from(entry.position) <= believed
-            })?
-            .map_or(0, |last| u64::from(last.position));
-        let mut greatest = segment.max_timestamp;
-        segment.scan(shared)?.headers(from, |header, _| {
-            if greatest.is_none_or(|greatest| header.max_timestamp > greatest.0) {
-                greatest = Some((header.max_timestamp, header.last_offset()));
-            }
-            true
-        })?;
+        let scan = segment.scan(shared)?;
+        let greatest_from = |position, mut greatest: Option<(i64, Offset)>| {
+            scan.headers(position, |header, _| {
+                if greatest.is_none_or(|greatest| header.max_timestamp > greatest.0) {
+                    greatest = Some((header.max_timestamp, header.last_offset()));
+                }
+                true
+            })?;
+            Ok::<_, FileError>(greatest)
+        };
+        let from = segment.seek(shared, |entry| u64::from(entry.position) <= believed)?;
+        let mut greatest = greatest_from(from, segment.max_timestamp)?;
+        // The time index of a closed segment ends with the segment's greatest timestamp.
+        let mut is_intact = is_active || greatest == segment.max_timestamp;
+        if let Some(last) = segment.times.last() {
+            let position = segment.seek(shared, |entry| entry.relative <= last.relative)?;
+            is_intact &= scan.confirms(segment.base, last, position)?;
+        }
+        if !is_intact {
+            tracing::warn!(event = "time_index_ignored", path = %segment.path.display(), "the segment's time index is missing, stale or corrupt; reading the timestamps from the segment");
+            greatest = greatest_from(0, None)?;
+        }
         segment.max_timestamp = greatest;
         segment.load_first_timestamp(shared)?;
         Ok(())
@@ -678,7 +697,14 @@ impl PartitionLog {
             if taken_at > state.log_end || taken_at < first_base {
                 continue;
             }
-            match self.read_snapshot(taken_at)? {
+            let last = self.batch_at(state, Offset::new(taken_at.get() - 1))?;
+            let last = last.filter(|last| last.next_offset() == taken_at && !last.is_control());
+            // An older snapshot under this name knows an earlier batch as its producer's last.
+            let is_current = |read: &Producers| {
+                let known = last.and_then(|last| read.last_batches().get(&last.producer?.id)?.1);
+                known.is_none_or(|known| known.next() == taken_at)
+            };
+            match self.read_snapshot(taken_at)?.filter(is_current) {
                 Some(mut read) => {
                     read.all_seen(now);
                     (known, from) = (read, taken_at);

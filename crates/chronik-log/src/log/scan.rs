@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::{File, read_up_to};
+use chronik_types::Offset;
 
-use crate::batch::{Header, headers};
+use crate::batch::{HEADER_BYTES, Header, headers};
 use crate::error::FileError;
+use crate::index::{OffsetEntry, TimeEntry};
 
 /// The batches of a segment as far as they went when it was made: what is appended later lies
 /// behind them, so that no lock is needed to read them. Whoever holds none has to see afterwards
@@ -21,6 +23,41 @@ pub(super) struct SegmentScan {
 }
 
 impl SegmentScan {
+    /// The position of an offset index entry if its batch is there, else the segment's start.
+    pub(super) fn position_of(
+        &self,
+        base: Offset,
+        entry: Option<OffsetEntry>,
+    ) -> Result<u64, FileError> {
+        let Some(entry) = entry else { return Ok(0) };
+        let (position, last) = (
+            u64::from(entry.position),
+            base.plus(i64::from(entry.relative)),
+        );
+        if position < self.size {
+            let header = Header::parse(&self.read(position, HEADER_BYTES)?);
+            if header.is_some_and(|header| header.last_offset() == last) {
+                return Ok(position);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Whether the batch that a time index entry names, at or after `position`, has its timestamp.
+    pub(super) fn confirms(
+        &self,
+        base: Offset,
+        entry: TimeEntry,
+        position: u64,
+    ) -> Result<bool, FileError> {
+        let (last, mut is_confirmed) = (base.plus(i64::from(entry.relative)), false);
+        self.headers(position, |header, _| {
+            is_confirmed = header.last_offset() == last && header.max_timestamp == entry.timestamp;
+            header.last_offset() < last
+        })?;
+        Ok(is_confirmed)
+    }
+
     /// Visits the headers of whole batches from `position` up to the end, in order, and reads
     /// little else: a batch's records are skipped, but for the few bytes of a control batch, which
     /// come with its header. Returns where it stopped.

@@ -319,6 +319,16 @@ impl Segment {
         Ok(())
     }
 
+    /// The position of the last offset index entry for which `holds`, checked against the log.
+    pub(super) fn seek(
+        &mut self,
+        shared: &Shared,
+        holds: impl Fn(&OffsetEntry) -> bool,
+    ) -> Result<u64, FileError> {
+        let entry = self.offsets.last_where(&*shared.env.disk, holds)?;
+        self.scan(shared)?.position_of(self.base, entry)
+    }
+
     /// Its batches as far as they go now, to be read without the log's lock.
     pub(super) fn scan(&mut self, shared: &Shared) -> Result<SegmentScan, FileError> {
         Ok(SegmentScan {

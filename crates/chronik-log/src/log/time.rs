@@ -177,7 +177,11 @@ impl Place {
         let entry = self
             .offsets
             .last_where(disk, |entry| entry.relative <= time.relative)?;
-        Ok((Some(time), entry.map_or(0, |e| u64::from(e.position))))
+        let position = self.scan.position_of(self.base, entry)?;
+        Ok(match self.scan.confirms(self.base, time, position)? {
+            true => (Some(time), position),
+            false => (None, 0),
+        })
     }
 
     fn first_record(

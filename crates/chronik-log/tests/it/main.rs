@@ -4,6 +4,7 @@ mod compact;
 mod copied;
 mod crash;
 mod derived;
+mod derived_table;
 mod faults;
 mod full_disk;
 mod inspect;

@@ -1,9 +1,11 @@
 //! Loads a log's leader epochs at recovery.
 //!
 //! Keeps I2: a follower finds where it diverges by these epochs, so the checkpoint file is used only
-//! if it agrees with the log's first and last batch. Otherwise all batch headers are read.
+//! if it agrees with the log's first and last batch, and with the batches on both sides of each
+//! epoch's start. Otherwise all batch headers are read.
 
 use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_types::Offset;
 
 use crate::batch::Header;
 use crate::epochs::{self, LeaderEpochs};
@@ -17,7 +19,14 @@ impl PartitionLog {
         stored.truncate_end(state.log_end);
         let agrees =
             |batch: &Header| stored.epoch_at(batch.last_offset()) == Some(batch.leader_epoch);
-        if self.outer_batches(state)?.iter().all(agrees) {
+        let mut batches = self.outer_batches(state)?;
+        for (_, start) in stored.entries() {
+            if *start > state.log_start {
+                batches.extend(self.batch_at(state, Offset::new(start.get() - 1))?);
+                batches.extend(self.batch_at(state, *start)?);
+            }
+        }
+        if batches.iter().all(agrees) {
             state.epochs = stored;
             return Ok(());
         }
@@ -32,6 +41,26 @@ impl PartitionLog {
         }
         state.epochs_dirty = true;
         Ok(())
+    }
+
+    /// The batch that holds `offset`, or the next one in the same segment.
+    pub(super) fn batch_at(
+        &self,
+        state: &mut State,
+        offset: Offset,
+    ) -> Result<Option<Header>, FileError> {
+        let segment = state.segment_of(offset).map(|at| &mut state.segments[at]);
+        let Some(segment) = segment.filter(|segment| segment.size > 0) else {
+            return Ok(None);
+        };
+        let relative = offset.get() - segment.base.get();
+        let from = segment.seek(&self.shared, |entry| i64::from(entry.relative) <= relative)?;
+        let mut found = None;
+        segment.scan(&self.shared)?.headers(from, |header, _| {
+            found = Some(*header).filter(|header| header.next_offset() > offset);
+            found.is_none()
+        })?;
+        Ok(found)
     }
 
     /// `None` if the file is missing or malformed.
@@ -60,10 +89,7 @@ impl PartitionLog {
         }
         if let Some(segment) = state.segments.iter_mut().rfind(|segment| segment.size > 0) {
             let size = segment.size;
-            let indexed = segment
-                .offsets
-                .last_where(&*shared.env.disk, |entry| u64::from(entry.position) < size)?;
-            let from = indexed.map_or(0, |entry| u64::from(entry.position));
+            let from = segment.seek(shared, |entry| u64::from(entry.position) < size)?;
             segment.scan(shared)?.headers(from, |header, _| {
                 last = Some(*header);
                 true
