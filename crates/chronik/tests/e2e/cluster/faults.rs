@@ -8,6 +8,7 @@ mod clocks;
 mod disks;
 mod double;
 mod emptied;
+mod epoch_checkpoint;
 mod forgetful;
 mod found_again;
 mod majority;
