@@ -22,6 +22,11 @@ pub(crate) fn ready() -> bool {
     stamps.iter().all(|stamp| clients.join(stamp).is_file())
 }
 
+/// The franz-go program of the chaos run, once it is built.
+pub(crate) fn franz() -> Option<PathBuf> {
+    Some(places("go").1.join("franz")).filter(|program| program.is_file())
+}
+
 /// kafkajs and its codecs.
 pub(crate) fn kafkajs(log: &Path) -> Result<(), String> {
     let (sources, folder) = places("kafkajs");
@@ -50,7 +55,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
     let mut go = command("go");
     go.args(["build", "-buildvcs=false", "-o"])
         .arg(&folder)
-        .args(["./sarama", "./kafkago"])
+        .args(["./sarama", "./kafkago", "./franz"])
         .current_dir(&sources);
     run_logged(&mut go, log, STEP_MAX)
 }

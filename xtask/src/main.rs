@@ -4,6 +4,7 @@
 //! scripts are a few lines that call this one.
 
 mod accept;
+mod chaos;
 mod clients;
 mod codegen;
 mod foreign;
@@ -70,6 +71,8 @@ enum Task {
         #[arg(long, requires = "only")]
         record: bool,
     },
+    /// Run three nodes with librdkafka, the Java client and franz-go under faults
+    Chaos(chaos::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
     Accept(accept::Args),
     /// Compare with a real Kafka: CPU per GB and latency, in one interleaved run; writes a page
@@ -100,6 +103,7 @@ fn main() -> ExitCode {
             only,
             record,
         } => clients::run_shown(against_kafka, bootstrap, cluster, only, record),
+        Task::Chaos(args) => chaos::run_shown(&args),
         Task::Accept(args) => accept::run_shown(&args),
         Task::Compare(args) => accept::run_compare(&args),
         Task::Kafka { what } => kafka::run(what),

@@ -233,9 +233,15 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
 /// One selection for all commands: another would unify other features, and compile everything again.
 pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
 
-/// Builds the tests of [`PACKAGES`], `built("debug", "chronik")` and `built("debug", "accept")`.
+/// Builds the tests of [`PACKAGES`], and the debug binaries `chronik`, `accept` and `chaos`.
 pub(crate) fn build_tested() -> Command {
-    let mut build = cargo(["build", "--locked", "--tests", "--bin", "accept"]);
+    let mut build = cargo([
+        "build",
+        "--locked",
+        "--tests",
+        "--bin=accept",
+        "--bin=chaos",
+    ]);
     build.args(PACKAGES);
     build
 }

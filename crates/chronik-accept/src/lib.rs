@@ -10,6 +10,7 @@
 //! knows how a node keeps its promises.
 
 mod batches;
+pub mod chaos;
 mod cluster;
 mod committed;
 pub mod compare;

@@ -4,7 +4,7 @@ use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
 };
-use crate::{accept, codegen, lint, rdkafka, setup, tidy};
+use crate::{accept, chaos, codegen, lint, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -115,6 +115,14 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| accept::run_untimed(&run.log, run.deadline),
     },
     Stage {
+        name: "chaos",
+        about: "third-party clients under faults: a minute; with --full, 30 minutes",
+        after: &["setup", "build", "test", "cluster", "clients"],
+        is_long: false,
+        minutes_max: 45,
+        run: chaos,
+    },
+    Stage {
         name: "sim",
         about: "simulation tests",
         after: &["build"],
@@ -142,7 +150,8 @@ pub(super) const STAGES: &[Stage] = &[
         name: "accept",
         about: "the acceptance runs with small counts",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "crash", "sim", "clippy", "doc",
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
+            "doc",
         ],
         is_long: true,
         minutes_max: 15,
@@ -152,8 +161,8 @@ pub(super) const STAGES: &[Stage] = &[
         name: "upgrade",
         about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "crash", "sim", "clippy", "doc",
-            "accept",
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
+            "doc", "accept",
         ],
         is_long: true,
         minutes_max: 30,
@@ -290,6 +299,13 @@ fn clients(run: &Run, cluster: bool) -> Result<(), String> {
         single_node_only: !cluster && !run.is_full,
     };
     clients::run(&options, &run.log)
+}
+
+fn chaos(run: &Run) -> Result<(), String> {
+    match chaos::clients() {
+        Err(missing) if !in_ci() => append(&run.log, &format!("skipped suite chaos: {missing}")),
+        _ => chaos::run_stage(run.is_full, &run.log, run.deadline),
+    }
 }
 
 fn doc(run: &Run) -> Result<(), String> {

@@ -124,6 +124,30 @@ pub enum Anomaly {
 }
 
 impl Anomaly {
+    /// The entry at which the anomaly shows; for a record that was never read, its send.
+    pub fn entry(&self) -> usize {
+        match self {
+            Self::Lost { sent: seen, .. }
+            | Self::Duplicated { second: seen, .. }
+            | Self::ChangedContent { second: seen, .. }
+            | Self::Reordered { second: seen, .. }
+            | Self::PollWentBack { read: seen, .. }
+            | Self::FailedRead { read: seen, .. }
+            | Self::AbortedRead { read: seen, .. }
+            | Self::NeverSent { read: seen } => seen.entry,
+            Self::Unseen { entry, .. }
+            | Self::PollSkipped { poll: entry, .. }
+            | Self::LogEndWentBack { later: entry, .. }
+            | Self::LogEndTooLow { query: entry, .. }
+            | Self::CommitWentBack { query: entry, .. }
+            | Self::NeverCommitted { query: entry, .. }
+            | Self::StaleCommit { commit: entry, .. }
+            | Self::DoubleOwner { second: entry, .. }
+            | Self::GenerationWentBack { later: entry, .. }
+            | Self::StalledGroup { entry, .. } => *entry,
+        }
+    }
+
     /// The rule's name, as reports count it.
     pub fn name(&self) -> &'static str {
         match self {

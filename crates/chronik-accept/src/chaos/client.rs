@@ -1,0 +1,205 @@
+//! One client library as a child process, driven by lines of text. Values are base64.
+//!
+//! | command, on standard input | meaning |
+//! |---|---|
+//! | `send ID TOPIC PARTITION VALUE` | produce a record with the program's one producer |
+//! | `join MEMBER GROUP TOPIC...` | start a consumer that subscribes and commits automatically |
+//! | `leave MEMBER` | close that consumer |
+//! | `recreated TOPIC` | do what the library requires of an application after a topic's re-creation |
+//!
+//! | event, on standard output | meaning |
+//! |---|---|
+//! | `acked ID OFFSET` | the record is acknowledged; the offset is negative if it is unknown |
+//! | `assigned MEMBER TOPIC PARTITION` | the consumer will start at the committed offset |
+//! | `read MEMBER TOPIC PARTITION OFFSET VALUE` | the consumer received a record |
+//! | `left MEMBER` | the consumer is closed |
+//! | `fatal TEXT` | a record was not delivered, or a client cannot continue |
+
+use std::fmt;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use chronik_testkit::process::supervised;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::Options;
+use super::ledger::{Event, SharedLedger, any_partition};
+use crate::Failure;
+
+/// The longest pause between two bursts of records. A client sends about 35 records per second.
+const PAUSE_MS_MAX: u64 = 250;
+const BURST_RECORDS_MAX: u32 = 10;
+
+/// Longer than the libraries' default linger times, so that a burst has several batches in flight.
+const BURST_INTERVAL: Duration = Duration::from_millis(12);
+
+/// A client library.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Library {
+    Librdkafka,
+    Java,
+    FranzGo,
+}
+
+impl Library {
+    pub(super) const ALL: [Self; 3] = [Self::Librdkafka, Self::Java, Self::FranzGo];
+
+    fn command(self, options: &Options) -> Command {
+        match self {
+            Self::Librdkafka => {
+                let mut python = supervised(&options.python);
+                python.arg(options.sources.join("librdkafka.py"));
+                python
+            }
+            Self::Java => {
+                let mut java = supervised("java");
+                java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
+                    .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
+                    .arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
+                    // The JVM's own warnings would go to standard output.
+                    .args(["-Xlog:disable", "-Xlog:all=warning:stderr", "-cp"])
+                    .arg(options.kafka_libs.join("*"))
+                    .arg(options.sources.join("Chaos.java"));
+                java
+            }
+            Self::FranzGo => supervised(&options.franz),
+        }
+    }
+}
+
+impl fmt::Display for Library {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Librdkafka => "librdkafka",
+            Self::Java => "java",
+            Self::FranzGo => "franz-go",
+        })
+    }
+}
+
+/// A running client program that produces continuously. It is killed when dropped.
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) library: Library,
+    child: Child,
+    commands: mpsc::Sender<String>,
+}
+
+impl Client {
+    pub(super) fn start(
+        library: Library,
+        options: &Options,
+        bootstrap: &str,
+        ledger: &SharedLedger,
+        seed: u64,
+    ) -> Result<Self, Failure> {
+        let log = options.work.join(format!("{library}.log"));
+        let mut child = library
+            .command(options)
+            .arg(bootstrap)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(File::create(&log).map_err(Failure::io(log.display()))?)
+            .spawn()
+            .map_err(Failure::io(format!("cannot start {library}")))?;
+        let input = child.stdin.take().expect("it is piped");
+        let output = child.stdout.take().expect("it is piped");
+        let (commands, queued) = mpsc::channel();
+        let (writing, reading) = (ledger.clone(), ledger.clone());
+        let rng = SmallRng::seed_from_u64(seed ^ ((library as u64 + 1) << 48));
+        // A write fails only if the program has exited, which the other thread reports.
+        std::thread::spawn(move || write_commands(library, input, &queued, &writing, rng));
+        std::thread::spawn(move || read_events(library, output, &reading));
+        Ok(Self {
+            library,
+            child,
+            commands,
+        })
+    }
+
+    /// Queues a command; it is written before any later record.
+    pub(super) fn command(&self, line: String) {
+        // If the program has exited, the ledger has the failure.
+        let _ = self.commands.send(line);
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn write_commands(
+    library: Library,
+    mut input: ChildStdin,
+    queued: &mpsc::Receiver<String>,
+    ledger: &SharedLedger,
+    mut rng: SmallRng,
+) -> std::io::Result<()> {
+    loop {
+        match queued.recv_timeout(Duration::from_millis(rng.random_range(0..PAUSE_MS_MAX))) {
+            Ok(command) => writeln!(input, "{command}")?,
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        let (topic, partition) = any_partition(&mut rng);
+        for _ in 0..rng.random_range(1..=BURST_RECORDS_MAX) {
+            let bytes_max = if rng.random_ratio(1, 100) {
+                40_000
+            } else {
+                300
+            };
+            let bytes = rng.random_range(0..bytes_max);
+            let Some((id, value)) = ledger.lock().send(library, topic, partition, bytes) else {
+                break;
+            };
+            let value = BASE64_STANDARD.encode(value);
+            let mut lines: String = queued.try_iter().map(|command| command + "\n").collect();
+            lines += &format!("send {} {topic} {partition} {value}\n", id.0);
+            input.write_all(lines.as_bytes())?;
+            std::thread::sleep(BURST_INTERVAL);
+        }
+    }
+}
+
+fn read_events(library: Library, output: ChildStdout, ledger: &SharedLedger) {
+    for line in BufReader::new(output).lines().map_while(Result::ok) {
+        let event = parse(&line).unwrap_or(Event::Fatal(&line));
+        ledger.lock().handle(library, event);
+    }
+    let exited = Event::Fatal("the program exited");
+    ledger.lock().handle(library, exited);
+}
+
+fn parse(line: &str) -> Option<Event<'_>> {
+    let words: Vec<&str> = line.split(' ').collect();
+    Some(match words[..] {
+        ["acked", id, offset] => Event::Acked {
+            id: id.parse().ok()?,
+            offset: offset.parse::<i64>().ok()?.try_into().ok(),
+        },
+        ["assigned", member, topic, partition] => Event::Assigned {
+            member: member.parse().ok()?,
+            topic,
+            partition: partition.parse().ok()?,
+        },
+        ["read", member, topic, partition, offset, value] => Event::Read {
+            member: member.parse().ok()?,
+            topic,
+            partition: partition.parse().ok()?,
+            offset: offset.parse().ok()?,
+            content: BASE64_STANDARD.decode(value).ok()?,
+        },
+        ["left", member] => Event::Left {
+            member: member.parse().ok()?,
+        },
+        _ => Event::Fatal(line.strip_prefix("fatal ")?),
+    })
+}

@@ -1,0 +1,426 @@
+//! What the clients sent and received: a history per topic, and the records still under way.
+//!
+//! A record is outstanding until it is acknowledged and the group of every library has read it. The
+//! checker of `chronik-verify` finds losses, duplicates and reordering in the histories. A consumer
+//! may read a record again only after an assignment, and then not below its group's commit.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use chronik_types::PartitionId;
+use chronik_verify::content::{content, identify};
+use chronik_verify::history::{Isolation, Operation, Outcome, Read, Value};
+use chronik_verify::workload::value;
+use chronik_verify::{Recorder, Workload, check};
+use rand::Rng;
+
+use super::client::Library;
+use crate::Failure;
+
+/// No record of this topic is ever deleted.
+pub(super) const STEADY: &str = "steady";
+/// The target of DeleteRecords.
+pub(super) const TRIMMED: &str = "trimmed";
+/// This topic is deleted and created again.
+pub(super) const RECREATED: &str = "recreated";
+pub(super) const TOPICS: [&str; 3] = [STEADY, TRIMMED, RECREATED];
+pub(super) const PARTITIONS: i32 = 3;
+
+/// What a client program reports; see `client.rs`.
+#[derive(Debug)]
+pub(super) enum Event<'a> {
+    Acked {
+        id: u64,
+        offset: Option<u64>,
+    },
+    Assigned {
+        member: u32,
+        topic: &'a str,
+        partition: i32,
+    },
+    Read {
+        member: u32,
+        topic: &'a str,
+        partition: i32,
+        offset: u64,
+        content: Vec<u8>,
+    },
+    Left {
+        member: u32,
+    },
+    Fatal(&'a str),
+}
+
+/// Something that fails the run.
+#[derive(Clone, Debug)]
+pub(super) struct Anomaly {
+    /// Since the start of the run.
+    pub(super) at: Duration,
+    pub(super) text: String,
+}
+
+/// What one library has done.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    sent: u64,
+    /// Acknowledged records, by topic.
+    pub(super) acked: BTreeMap<&'static str, u64>,
+    /// Received records, by member.
+    pub(super) read: BTreeMap<u32, u64>,
+    /// Members that have left and not joined again.
+    pub(super) left: BTreeSet<u32>,
+}
+
+/// The state of a run's clients.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    started: Instant,
+    topics: BTreeMap<&'static str, Topic>,
+    /// Deleted topics; their histories are checked at the end.
+    deleted: Vec<Workload>,
+    outstanding: BTreeMap<Value, Sent>,
+    work: [Work; 3],
+    anomalies: Vec<Anomaly>,
+}
+
+/// One topic, from its creation to its deletion.
+#[derive(Debug)]
+struct Topic {
+    workload: Workload,
+    /// No new record is sent to it.
+    is_held: bool,
+    /// By partition, the offset of the last DeleteRecords.
+    log_starts: BTreeMap<i32, u64>,
+    /// By member process and partition, the next offset; absent until the first read of an assignment.
+    positions: BTreeMap<(u32, i32), u64>,
+    /// By library and partition, an offset that its group is known to have committed.
+    commits: BTreeMap<(Library, i32), u64>,
+}
+
+/// An outstanding record.
+#[derive(Debug)]
+struct Sent {
+    library: Library,
+    topic: &'static str,
+    partition: i32,
+    invoked_ns: u64,
+    is_acked: bool,
+    unread_by: BTreeSet<Library>,
+}
+
+impl Ledger {
+    pub(super) fn new(started: Instant) -> Self {
+        Self {
+            started,
+            topics: TOPICS.map(|name| (name, Topic::new(name, started))).into(),
+            deleted: Vec::new(),
+            outstanding: BTreeMap::new(),
+            work: Default::default(),
+            anomalies: Vec::new(),
+        }
+    }
+
+    pub(super) fn work(&self, library: Library) -> &Work {
+        &self.work[library as usize]
+    }
+
+    /// The history of a topic since its last creation.
+    pub(super) fn workload(&self, topic: &str) -> Workload {
+        self.topics[topic].workload.clone()
+    }
+
+    /// Registers a new record and returns its id and content; `None` while the topic is held.
+    pub(super) fn send(
+        &mut self,
+        library: Library,
+        topic: &'static str,
+        partition: i32,
+        bytes: usize,
+    ) -> Option<(Value, Vec<u8>)> {
+        let state = self.topics.get(topic).filter(|topic| !topic.is_held)?;
+        let sent = Sent {
+            library,
+            topic,
+            partition,
+            invoked_ns: state.workload.recorder.stamp(),
+            is_acked: false,
+            unread_by: Library::ALL.into(),
+        };
+        let work = &mut self.work[library as usize];
+        work.sent += 1;
+        let id = value(process(library, 0), work.sent);
+        self.outstanding.insert(id, sent);
+        Some((id, content(process(library, 0), work.sent, bytes)))
+    }
+
+    pub(super) fn handle(&mut self, library: Library, event: Event<'_>) {
+        let handled = match event {
+            Event::Acked { id, offset } => self.acknowledge(Value(id), offset),
+            Event::Assigned {
+                member,
+                topic,
+                partition,
+            } => {
+                let key = (process(library, member), partition);
+                self.topic(topic).map(|topic| {
+                    topic.positions.remove(&key);
+                })
+            }
+            Event::Read {
+                member,
+                topic,
+                partition,
+                offset,
+                content,
+            } => identify(&content)
+                .ok_or_else(|| format!("{topic}-{partition} offset {offset} is corrupt"))
+                .and_then(|(producer, number)| {
+                    let value = value(producer, number);
+                    self.read(library, member, (topic, partition), Read { offset, value })
+                }),
+            Event::Left { member } => {
+                self.work[library as usize].left.insert(member);
+                Ok(())
+            }
+            Event::Fatal(text) => Err(format!("fatal error: {text}")),
+        };
+        if let Err(text) = handled {
+            self.report(self.started.elapsed(), format!("{library}: {text}"));
+        }
+    }
+
+    fn topic(&mut self, name: &str) -> Result<&mut Topic, String> {
+        let topic = self.topics.get_mut(name);
+        topic.ok_or_else(|| format!("unknown topic {name}"))
+    }
+
+    fn acknowledge(&mut self, id: Value, offset: Option<u64>) -> Result<(), String> {
+        let sent = self.outstanding.get_mut(&id).filter(|sent| !sent.is_acked);
+        let sent = sent.ok_or_else(|| format!("{id} is acknowledged but not in flight"))?;
+        sent.is_acked = true;
+        self.topics[sent.topic].record_send(id, sent, offset);
+        let acked = &mut self.work[sent.library as usize].acked;
+        *acked.entry(sent.topic).or_default() += 1;
+        if sent.unread_by.is_empty() {
+            self.outstanding.remove(&id);
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        library: Library,
+        member: u32,
+        (topic, partition): (&str, i32),
+        read: Read,
+    ) -> Result<(), String> {
+        *self.work[library as usize].read.entry(member).or_default() += 1;
+        if let Some(sent) = self.outstanding.get_mut(&read.value) {
+            sent.unread_by.remove(&library);
+            if sent.is_acked && sent.unread_by.is_empty() {
+                self.outstanding.remove(&read.value);
+            }
+        }
+        let topic = self.topic(topic)?;
+        topic.record_read(library, member, partition, read)
+    }
+
+    /// Call before a member joins.
+    pub(super) fn joining(&mut self, library: Library, member: u32) {
+        self.work[library as usize].left.remove(&member);
+    }
+
+    /// Stops or resumes the sending of records to a topic.
+    pub(super) fn hold(&mut self, topic: &str, is_held: bool) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            topic.is_held = is_held;
+        }
+    }
+
+    /// Whether no record of the topic is outstanding.
+    pub(super) fn is_drained(&self, topic: &str) -> bool {
+        self.outstanding.values().all(|sent| sent.topic != topic)
+    }
+
+    pub(super) fn log_start(&self, topic: &str, partition: i32) -> u64 {
+        let start = self.topics[topic].log_starts.get(&partition);
+        start.copied().unwrap_or(0)
+    }
+
+    /// Call before DeleteRecords: from now on a consumer may skip to this offset.
+    pub(super) fn deleting_records(&mut self, topic: &str, partition: i32, before: u64) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            topic.log_starts.insert(partition, before);
+        }
+    }
+
+    pub(super) fn committed(&mut self, library: Library, topic: &str, partition: i32, offset: u64) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            let known = topic.commits.entry((library, partition)).or_default();
+            *known = offset.max(*known);
+        }
+    }
+
+    /// Begins a new history for a drained topic, and resumes sending.
+    pub(super) fn recreated(&mut self, topic: &'static str) {
+        let old = self.topics.insert(topic, Topic::new(topic, self.started));
+        self.deleted.extend(old.map(|old| old.workload));
+    }
+
+    /// Fails after any anomaly; a record that is outstanding for longer than `patience` is one.
+    pub(super) fn check_progress(&mut self, patience: Duration) -> Result<(), Failure> {
+        let all = self.outstanding.iter();
+        if let Some((id, sent)) = all.min_by_key(|(_, sent)| sent.invoked_ns)
+            && let at = Duration::from_nanos(sent.invoked_ns)
+            && self.started.elapsed() >= at + patience
+        {
+            let missing = match sent.unread_by.first() {
+                Some(group) if sent.is_acked => {
+                    format!("was acknowledged, but the {group} group did not receive it")
+                }
+                _ => "was not acknowledged".to_owned(),
+            };
+            let (producer, topic, partition) = (sent.library, sent.topic, sent.partition);
+            let record = format!("{id}, sent by {producer} to {topic}-{partition},");
+            self.report(at, format!("{record} {missing} within {patience:?}"));
+        }
+        let first = self.anomalies.first();
+        first.map_or(Ok(()), |first| Err(Failure::new(&first.text)))
+    }
+
+    /// Records why the run ended early, unless an anomaly ended it.
+    pub(super) fn abort(&mut self, failure: &Failure) {
+        let text = failure.to_string();
+        if self.anomalies.iter().all(|known| known.text != text) {
+            self.report(self.started.elapsed(), text);
+        }
+    }
+
+    fn report(&mut self, at: Duration, text: String) {
+        self.anomalies.push(Anomaly { at, text });
+    }
+
+    /// Checks the histories and returns all anomalies, oldest first. A history with an anomaly is
+    /// written to the directory `keep`.
+    pub(super) fn finish(&mut self, keep: &Path) -> Vec<Anomaly> {
+        for (id, sent) in self.outstanding.iter().filter(|(_, sent)| !sent.is_acked) {
+            self.topics[sent.topic].record_send(*id, sent, None);
+        }
+        let mut anomalies = std::mem::take(&mut self.anomalies);
+        let current = self.topics.values().map(|topic| &topic.workload);
+        for (index, workload) in current.chain(&self.deleted).enumerate() {
+            let (history, violations) = workload.recorder.take();
+            let at = self.started.elapsed();
+            anomalies.extend(violations.into_iter().map(|text| Anomaly { at, text }));
+            let found = check(&history);
+            if found.is_empty() {
+                continue;
+            }
+            let path = keep.join(format!("history-{index}-{}.jsonl", workload.topic));
+            let kept = match std::fs::write(&path, history.to_json_lines()) {
+                Ok(()) => format!("history in {}", path.display()),
+                Err(error) => format!("cannot write {}: {error}", path.display()),
+            };
+            anomalies.extend(found.iter().map(|anomaly| Anomaly {
+                at: Duration::from_nanos(history.entries[anomaly.entry()].returned_ns),
+                text: format!("{anomaly}; {kept}"),
+            }));
+        }
+        anomalies.sort_by_key(|anomaly| anomaly.at);
+        anomalies
+    }
+}
+
+impl Topic {
+    fn new(name: &str, started: Instant) -> Self {
+        let mut workload = Workload::new(name, PARTITIONS);
+        workload.recorder = Recorder::with_clock(move || started.elapsed());
+        Self {
+            workload,
+            is_held: false,
+            log_starts: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            commits: BTreeMap::new(),
+        }
+    }
+
+    fn record_send(&self, value: Value, sent: &Sent, offset: Option<u64>) {
+        let produce = Operation::Produce {
+            at: self.workload.at(PartitionId::new(sent.partition)),
+            value,
+            offset,
+            transaction: None,
+        };
+        let outcome = match sent.is_acked {
+            true => Outcome::Ok,
+            false => Outcome::Unknown,
+        };
+        let recorder = &self.workload.recorder;
+        recorder.ended(process(sent.library, 0), sent.invoked_ns, outcome, produce);
+    }
+
+    fn record_read(
+        &mut self,
+        library: Library,
+        member: u32,
+        partition: i32,
+        read: Read,
+    ) -> Result<(), String> {
+        let (process, offset) = (process(library, member), read.offset);
+        let at = self.workload.at(PartitionId::new(partition));
+        let position = self.positions.insert((process, partition), offset + 1);
+        let commit = self.commits.get(&(library, partition));
+        let result = match commit.filter(|commit| position.is_none() && offset < **commit) {
+            Some(commit) => Err(format!(
+                "member {member} resumed {at} at offset {offset}, but its group had committed {commit}"
+            )),
+            None => Ok(()),
+        };
+        let log_start = self.log_starts.get(&partition).copied().unwrap_or(0);
+        let sought = match position {
+            None => Some(offset),
+            // The records in between may be deleted.
+            Some(position) if position < log_start => Some(offset.clamp(position, log_start)),
+            Some(_) => None,
+        };
+        let poll = Operation::Poll {
+            at,
+            sought,
+            isolation: Isolation::ReadUncommitted,
+            reads: vec![read],
+        };
+        let recorder = &self.workload.recorder;
+        recorder.ended(process, recorder.stamp(), Outcome::Ok, poll);
+        result
+    }
+}
+
+/// A random partition of a random topic.
+pub(super) fn any_partition(rng: &mut impl Rng) -> (&'static str, i32) {
+    let topic = TOPICS[rng.random_range(0..TOPICS.len())];
+    (topic, rng.random_range(0..PARTITIONS))
+}
+
+/// A process of the history: 10, 20 and 30 are the producers, and each one's members follow it.
+fn process(library: Library, member: u32) -> u32 {
+    10 * (library as u32 + 1) + member
+}
+
+/// The ledger, shared with the threads of the client programs.
+#[derive(Clone, Debug)]
+pub(super) struct SharedLedger(Arc<Mutex<Ledger>>);
+
+impl SharedLedger {
+    pub(super) fn new(ledger: Ledger) -> Self {
+        Self(Arc::new(Mutex::new(ledger)))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Ledger> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

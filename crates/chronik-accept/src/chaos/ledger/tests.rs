@@ -1,0 +1,122 @@
+//! The ledger accepts what a correct cluster gives its clients, and reports each kind of fault.
+
+use super::*;
+
+type Record = (Value, Vec<u8>);
+
+/// A ledger in which Java has written the offsets 0 to 2 of one partition.
+fn written() -> (Ledger, Vec<Record>) {
+    let mut ledger = Ledger::new(Instant::now());
+    let write = |offset| {
+        let record = ledger.send(Library::Java, STEADY, 0, 20).unwrap();
+        let (id, offset) = (record.0.0, Some(offset));
+        ledger.handle(Library::Java, Event::Acked { id, offset });
+        record
+    };
+    let records = (0..3).map(write).collect();
+    (ledger, records)
+}
+
+fn read(ledger: &mut Ledger, library: Library, offset: u64, record: &Record) {
+    let event = Event::Read {
+        member: 1,
+        topic: STEADY,
+        partition: 0,
+        offset,
+        content: record.1.clone(),
+    };
+    ledger.handle(library, event);
+}
+
+fn read_all(ledger: &mut Ledger, libraries: &[Library], records: &[Record]) {
+    for library in libraries {
+        for (offset, record) in (0..).zip(records) {
+            read(ledger, *library, offset, record);
+        }
+    }
+}
+
+fn assign(ledger: &mut Ledger) {
+    let event = Event::Assigned {
+        member: 1,
+        topic: STEADY,
+        partition: 0,
+    };
+    ledger.handle(Library::Java, event);
+}
+
+fn anomalies(mut ledger: Ledger) -> Vec<String> {
+    let _ = ledger.check_progress(Duration::ZERO);
+    let keep = tempfile::tempdir().unwrap();
+    let found = ledger.finish(keep.path());
+    found.into_iter().map(|anomaly| anomaly.text).collect()
+}
+
+#[track_caller]
+fn assert_first(ledger: Ledger, expected: &str) {
+    let found = anomalies(ledger);
+    let first = found.first().map_or("", String::as_str);
+    assert!(first.contains(expected), "{found:?}");
+}
+
+#[test]
+fn a_member_may_read_again_from_its_commit_after_an_assignment_and_skip_deleted_records() {
+    let (mut ledger, records) = written();
+    assert!(!ledger.is_drained(STEADY));
+    read_all(&mut ledger, &Library::ALL, &records);
+    assert!(ledger.is_drained(STEADY));
+    ledger.committed(Library::Java, STEADY, 0, 0);
+    assign(&mut ledger);
+    read(&mut ledger, Library::Java, 0, &records[0]);
+    ledger.deleting_records(STEADY, 0, 2);
+    read(&mut ledger, Library::Java, 2, &records[2]);
+    assert_eq!(anomalies(ledger), [""; 0]);
+}
+
+#[test]
+fn a_record_that_is_withheld_from_one_group_is_reported() {
+    let (mut ledger, records) = written();
+    read_all(&mut ledger, &Library::ALL[..2], &records);
+    read_all(&mut ledger, &[Library::FranzGo], &records[..2]);
+    assert_first(ledger, "but the franz-go group did not receive it");
+}
+
+#[test]
+fn a_record_at_two_offsets_is_reported() {
+    let (mut ledger, records) = written();
+    read_all(&mut ledger, &Library::ALL, &records);
+    read(&mut ledger, Library::Java, 3, &records[2]);
+    assert_first(ledger, "duplicate");
+}
+
+#[test]
+fn a_member_that_goes_back_without_an_assignment_or_below_its_commit_is_reported() {
+    for (is_assigned, expected) in [(false, "poll went back"), (true, "had committed 2")] {
+        let (mut ledger, records) = written();
+        read_all(&mut ledger, &Library::ALL, &records);
+        ledger.committed(Library::Java, STEADY, 0, 2);
+        if is_assigned {
+            assign(&mut ledger);
+        }
+        read(&mut ledger, Library::Java, 1, &records[1]);
+        assert_first(ledger, expected);
+    }
+}
+
+#[test]
+fn a_record_of_a_deleted_topic_in_its_successor_is_reported() {
+    let (mut ledger, records) = written();
+    read_all(&mut ledger, &Library::ALL, &records);
+    ledger.recreated(STEADY);
+    read(&mut ledger, Library::Java, 0, &records[0]);
+    assert_first(ledger, "never sent");
+}
+
+#[test]
+fn a_fatal_error_ends_the_run_and_is_reported_once() {
+    let mut ledger = Ledger::new(Instant::now());
+    ledger.handle(Library::Librdkafka, Event::Fatal("out of order"));
+    let failure = ledger.check_progress(Duration::from_secs(60)).unwrap_err();
+    ledger.abort(&failure);
+    assert_eq!(anomalies(ledger), ["librdkafka: fatal error: out of order"]);
+}

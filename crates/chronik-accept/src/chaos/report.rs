@@ -1,0 +1,84 @@
+//! The text at the end of a chaos run: what was done, or the first anomaly and the faults around it.
+
+use std::fmt::{self, Write};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use super::client::Library;
+use super::fault::{Fault, Kind};
+use super::ledger::{Anomaly, Ledger};
+
+/// How many faults before the first anomaly are shown, and how many further anomalies.
+const CONTEXT: usize = 4;
+
+/// A fault and when it began.
+#[derive(Debug)]
+pub(super) struct Injected {
+    /// Since the start of the run.
+    at: Duration,
+    /// Since 1970, to find the moment in the logs.
+    wall: Duration,
+    kind: Kind,
+    description: String,
+}
+
+impl Injected {
+    pub(super) fn now(at: Duration, kind: Kind, fault: &Fault) -> Self {
+        Self {
+            at,
+            wall: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            kind,
+            description: format!("{fault:?}"),
+        }
+    }
+}
+
+impl fmt::Display for Injected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (at, wall) = (self.at.as_secs_f64(), self.wall.as_secs());
+        let (hours, minutes, seconds) = (wall / 3600 % 24, wall / 60 % 60, wall % 60);
+        let fault = &self.description;
+        write!(
+            f,
+            "{at:7.1} s  {hours:02}:{minutes:02}:{seconds:02}Z  {fault}"
+        )
+    }
+}
+
+pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
+    let count = |kind| {
+        let count = faults.iter().filter(|fault| fault.kind == kind).count();
+        format!("{count} {kind:?}")
+    };
+    let kinds = Kind::ALL.map(count).join(", ");
+    let mut text = format!("{} faults: {kinds}", faults.len());
+    for library in Library::ALL {
+        let work = ledger.work(library);
+        let acked: u64 = work.acked.values().sum();
+        let read: u64 = work.read.values().sum();
+        let _ = write!(text, "\n{library}: {acked} acknowledged, {read} read");
+    }
+    text
+}
+
+/// `anomalies` is sorted by time and not empty.
+pub(super) fn failure(
+    anomalies: &[Anomaly],
+    faults: &[Injected],
+    seed: u64,
+    work: &Path,
+) -> String {
+    let line = |anomaly: &Anomaly| format!("{:7.1} s  {}", anomaly.at.as_secs_f64(), anomaly.text);
+    let first = &anomalies[0];
+    let mut lines = vec!["first anomaly:".to_owned(), line(first)];
+    lines.push("faults around it:".to_owned());
+    let next = faults.partition_point(|fault| fault.at <= first.at);
+    let around = faults.iter().take(next + 1);
+    let around = around.skip(next.saturating_sub(CONTEXT));
+    lines.extend(around.map(ToString::to_string));
+    lines.push(format!("further anomalies: {}", anomalies.len() - 1));
+    lines.extend(anomalies[1..].iter().take(CONTEXT).map(line));
+    lines.push(format!("logs and data: {}", work.display()));
+    lines.push(format!("the same faults: cargo xtask chaos --seed {seed}"));
+    lines.join("\n")
+}

@@ -1,0 +1,376 @@
+//! The processes of a chaos run, three nodes and three clients, and the waits for their progress.
+//!
+//! Every wait ends early when a client reports an anomaly or a node exits by itself.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use chronik_client::{NewTopic, OffsetSpec, Stop};
+use chronik_testkit::{Addresses, Cluster, Signal};
+use chronik_types::{ErrorCode, Offset, PartitionId};
+use chronik_verify::Reader;
+use chronik_verify::history::{Operation, Outcome};
+
+use super::Options;
+use super::client::{Client, Library};
+use super::ledger::{Ledger, PARTITIONS, RECREATED, STEADY, SharedLedger, TOPICS, TRIMMED};
+use crate::Failure;
+use crate::cluster::View;
+use crate::load::{connect, in_time};
+use crate::setup::NODE_TIMEOUT;
+
+pub(super) const NODES: [usize; 3] = [1, 2, 3];
+
+/// The directory of the data directories, below the run's own.
+pub(super) const DATA: &str = "data";
+
+/// Each library has a group of two members for the topics that stay, and one for the other.
+pub(super) const STEADY_MEMBERS: [u32; 2] = [1, 2];
+pub(super) const RECREATED_MEMBER: u32 = 3;
+const MEMBERS: [u32; 3] = [STEADY_MEMBERS[0], STEADY_MEMBERS[1], RECREATED_MEMBER];
+
+/// The process that reads a topic back, in the history.
+const FINAL_READER: u32 = 1;
+
+/// A rebalance can wait for a session of 45 s, the clients' default, and the next fault can repeat that.
+const PATIENCE: Duration = Duration::from_secs(150);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// All settings of the nodes that are not defaults.
+const SETTINGS: [(&str, &str); 5] = [
+    // Otherwise a producer would create the deleted topic again.
+    ("auto.create.topics.enable", "false"),
+    ("group.initial.rebalance.delay.ms", "300"),
+    // Small files, so that the light load rolls segments and causes checkpoints.
+    ("log.segment.bytes", "1048576"),
+    ("chronik.journal.file.bytes", "8388608"),
+    ("chronik.checkpoint.max.bytes", "8388608"),
+];
+
+/// The running processes.
+#[derive(Debug)]
+pub(super) struct System {
+    clients: Vec<Client>,
+    pub(super) nodes: Cluster,
+    pub(super) admin: chronik_client::Client,
+    pub(super) ledger: SharedLedger,
+    started: Instant,
+    binary: PathBuf,
+    data: PathBuf,
+}
+
+impl System {
+    pub(super) async fn start(options: &Options, seed: u64) -> Result<Self, Failure> {
+        let started = Instant::now();
+        let data = options.work.join(DATA);
+        let mut nodes = Cluster::of_voters(Addresses::loopback(1)?, &options.chronik, &data);
+        for id in NODES {
+            let launcher = nodes.launcher_mut(id).supervised().timeout(NODE_TIMEOUT);
+            launcher.log_file(options.work.join(format!("node-{id}.log")));
+            for (name, value) in SETTINGS {
+                launcher.setting(name, value);
+            }
+        }
+        nodes.start_all()?;
+        let bootstrap = nodes.bootstrap();
+        let mut system = Self {
+            clients: Vec::new(),
+            nodes,
+            admin: connect(&bootstrap).await?,
+            ledger: SharedLedger::new(Ledger::new(started)),
+            started,
+            binary: options.chronik.clone(),
+            data,
+        };
+        system.wait_healthy().await?;
+        for topic in TOPICS {
+            system.create_topic(topic).await?;
+        }
+        for library in Library::ALL {
+            let client = Client::start(library, options, &bootstrap, &system.ledger, seed)?;
+            system.clients.push(client);
+        }
+        for member in MEMBERS {
+            system.join(member);
+        }
+        Ok(system)
+    }
+
+    /// Kills all processes, and returns the ledger as it was before.
+    pub(super) fn stop(self) -> Ledger {
+        std::mem::replace(&mut *self.ledger.lock(), Ledger::new(self.started))
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(super) fn data_dir(&self, node: usize) -> PathBuf {
+        self.data.join(format!("node-{node}"))
+    }
+
+    pub(super) fn kill(&mut self, nodes: &[usize]) -> Result<(), Failure> {
+        self.check()?;
+        for node in nodes {
+            self.nodes.take(*node)?.kill()?;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGTERM to the nodes at once; each must exit with 0.
+    pub(super) fn terminate(&mut self, nodes: &[usize]) -> Result<(), Failure> {
+        for node in nodes {
+            self.nodes.node(*node)?.signal(Signal::TERM)?;
+        }
+        for node in nodes {
+            let status = self.nodes.take(*node)?.wait_exit()?;
+            if !status.success() {
+                let text = format!("node {node} ended with {status} after SIGTERM");
+                return Err(Failure::new(text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the nodes at once, and waits until they are ready.
+    pub(super) fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Failure> {
+        for node in nodes {
+            self.nodes.spawn(*node)?;
+        }
+        for node in nodes {
+            self.nodes.node_mut(*node)?.wait_ready()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn command_all(&self, line: &str) {
+        for client in &self.clients {
+            client.command(line.to_owned());
+        }
+    }
+
+    /// Starts this member in every library.
+    pub(super) fn join(&self, member: u32) {
+        let topics = subscription(member).join(" ");
+        for client in &self.clients {
+            self.ledger.lock().joining(client.library, member);
+            let group = group(client.library, member);
+            client.command(format!("join {member} {group} {topics}"));
+        }
+    }
+
+    /// Closes this member in every library.
+    pub(super) async fn leave(&mut self, member: u32) -> Result<(), Failure> {
+        self.command_all(&format!("leave {member}"));
+        for library in Library::ALL {
+            let has_left = |ledger: &Ledger| ledger.work(library).left.contains(&member);
+            let what = format!("member {member} of {library} to close");
+            self.wait_for_ledger(&what, has_left).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates a topic and waits until every running node knows it.
+    pub(super) async fn create_topic(&mut self, name: &str) -> Result<(), Failure> {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: Some(PARTITIONS),
+            replication_factor: Some(3),
+            configs: vec![("min.insync.replicas".to_owned(), "2".to_owned())],
+        };
+        match self.admin.create_topic(&topic).await {
+            // A retry finds the topic of the first attempt.
+            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
+            _ => self.wait_for_topic(name, true).await,
+        }
+    }
+
+    /// Waits until the metadata of every running node has the topic, or lacks it.
+    pub(super) async fn wait_for_topic(&mut self, name: &str, exists: bool) -> Result<(), Failure> {
+        let first = (name.to_owned(), 0);
+        let all_agree = async |system: &Self| {
+            for (id, _) in system.nodes.running() {
+                let view = View::ask(system.nodes.addresses.kafka_of(id)).await;
+                if !view.is_ok_and(|view| view.partitions.contains_key(&first) == exists) {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        let change = if exists { "creation" } else { "deletion" };
+        let what = format!("every node to apply the {change} of {name}");
+        self.wait_for(&what, all_agree).await
+    }
+
+    /// Waits until `chronik cluster status` finds the cluster healthy.
+    pub(super) async fn wait_healthy(&mut self) -> Result<(), Failure> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            self.check()?;
+            match self
+                .nodes
+                .wait_healthy(&self.binary, Duration::from_secs(5))
+            {
+                Ok(_) => return Ok(()),
+                Err(last) if Instant::now() > deadline => {
+                    let text = format!("timed out after {PATIENCE:?}; the last check: {last}");
+                    return Err(Failure::new(text));
+                }
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Waits until every member has received a record.
+    pub(super) async fn wait_for_every_client(&mut self) -> Result<(), Failure> {
+        for library in Library::ALL {
+            let all_read = |ledger: &Ledger| ledger.work(library).read.len() == MEMBERS.len();
+            let what = format!("every member of {library} to receive a record");
+            self.wait_for_ledger(&what, all_read).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a new acknowledgement of every producer in each topic, holds the topics, and waits
+    /// until none of their records is outstanding.
+    pub(super) async fn drain(&mut self, topics: &[&str]) -> Result<(), Failure> {
+        let acked = |ledger: &Ledger, (library, topic): (Library, &str)| {
+            ledger.work(library).acked.get(topic).copied()
+        };
+        let mut before = Vec::new();
+        for library in Library::ALL {
+            let ledger = self.ledger.lock();
+            let pairs = topics.iter().map(|topic| (library, *topic));
+            before.extend(pairs.map(|pair| (pair, acked(&ledger, pair))));
+        }
+        for (pair @ (library, topic), count) in before {
+            let what = format!("{library} to write to {topic}");
+            self.wait_for_ledger(&what, |ledger| acked(ledger, pair) > count)
+                .await?;
+        }
+        for topic in topics {
+            self.ledger.lock().hold(topic, true);
+        }
+        let is_drained = |ledger: &Ledger| topics.iter().all(|topic| ledger.is_drained(topic));
+        self.wait_for_ledger("the outstanding records", is_drained)
+            .await
+    }
+
+    /// Reads a drained topic into its history, which shows what the leaders have lost since the
+    /// groups read it. Returns each partition's offsets.
+    pub(super) async fn read_back(
+        &self,
+        topic: &str,
+    ) -> Result<BTreeMap<PartitionId, Range<Offset>>, Failure> {
+        let workload = self.ledger.lock().workload(topic);
+        let recorder = &workload.recorder;
+        let client = connect(&self.nodes.bootstrap()).await?;
+        let partitions = workload.partitions();
+        let latest: Vec<_> = partitions.map(|id| (id, OffsetSpec::Latest)).collect();
+        let invoked = recorder.stamp();
+        let mut ranges = BTreeMap::new();
+        for (id, listed) in client.list_offsets(topic, &latest).await? {
+            let listed = listed.ok_or_else(|| Failure::new(format!("{topic}-{id} has no end")))?;
+            let log_end = Operation::LogEnd {
+                at: workload.at(id),
+                offset: Some(listed.offset.get().unsigned_abs()),
+            };
+            recorder.ended(FINAL_READER, invoked, Outcome::Ok, log_end);
+            let start = self.ledger.lock().log_start(topic, id.get());
+            ranges.insert(id, Offset::new(start.cast_signed())..listed.offset);
+        }
+        let reads = ranges.iter();
+        let reads = reads.map(|(id, range)| (*id, range.start, Stop::Offset(range.end)));
+        let reader = Reader::open(client, &workload, FINAL_READER, reads.collect()).await?;
+        in_time(&format!("the records of {topic}"), reader.finish()).await?;
+        Ok(ranges)
+    }
+
+    /// Notes the committed offsets, below which no member may resume from now on.
+    pub(super) async fn sample_commits(&self) -> Result<(), Failure> {
+        for library in Library::ALL {
+            let group = group(library, STEADY_MEMBERS[0]);
+            let offsets = self.admin.group_offsets(&group).await?;
+            let mut ledger = self.ledger.lock();
+            for ((topic, partition), offset) in offsets {
+                let offset = offset.get().unsigned_abs();
+                ledger.committed(library, &topic, partition.get(), offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// After the last fault: every producer still writes, every group receives all records and commits
+    /// the end of the topic that is never trimmed, and the logs still have everything.
+    pub(super) async fn verify_end(&mut self) -> Result<(), Failure> {
+        self.drain(&TOPICS).await?;
+        self.read_back(TRIMMED).await?;
+        self.read_back(RECREATED).await?;
+        let ranges = self.read_back(STEADY).await?;
+        for library in Library::ALL {
+            let group = group(library, STEADY_MEMBERS[0]);
+            let has_committed = async |system: &Self| {
+                let offsets = system.admin.group_offsets(&group).await?;
+                Ok(ranges.iter().all(|(id, range)| {
+                    let committed = offsets.get(&(STEADY.to_owned(), *id));
+                    committed.copied().unwrap_or(Offset::ZERO) == range.end
+                }))
+            };
+            let what = format!("the group {group} to commit the end of {STEADY}");
+            self.wait_for(&what, has_committed).await?;
+        }
+        self.check()
+    }
+
+    pub(super) async fn wait_for(
+        &mut self,
+        what: &str,
+        holds: impl AsyncFn(&Self) -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(self).await? {
+            self.check()?;
+            if Instant::now() > deadline {
+                let text = format!("timed out after {PATIENCE:?} waiting for {what}");
+                return Err(Failure::new(text));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_ledger(
+        &mut self,
+        what: &str,
+        holds: impl Fn(&Ledger) -> bool,
+    ) -> Result<(), Failure> {
+        let holds = async |system: &Self| Ok(holds(&system.ledger.lock()));
+        self.wait_for(what, holds).await
+    }
+
+    fn check(&mut self) -> Result<(), Failure> {
+        for id in NODES {
+            if let Ok(node) = self.nodes.node_mut(id)
+                && !node.is_alive()
+            {
+                let status = node.wait_exit()?;
+                return Err(Failure::new(format!("node {id} ended with {status}")));
+            }
+        }
+        self.ledger.lock().check_progress(PATIENCE)
+    }
+}
+
+/// The group of a library's member.
+pub(super) fn group(library: Library, member: u32) -> String {
+    format!("{library}-{}", subscription(member)[0])
+}
+
+fn subscription(member: u32) -> &'static [&'static str] {
+    match member {
+        RECREATED_MEMBER => &[RECREATED],
+        _ => &[STEADY, TRIMMED],
+    }
+}
