@@ -117,6 +117,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
+/// Whether openraft paired the vote of an ended term with the commit of a later one (its issue 2245).
+/// A follower still in the old term would commit entries that the later leader has replaced.
+fn has_later_commit(request: &AppendRequest) -> bool {
+    let is_later = |commit| crate::wire::term_of(&commit) > request.vote.leader_id.term;
+    request.leader_commit.is_some_and(is_later)
+}
+
 impl Peer {
     /// Sends at once; the future waits for the answer.
     fn call(
@@ -161,17 +168,21 @@ impl Peer {
         } else {
             (RpcClass::Append, self.network.timing.append_timeout)
         };
-        let answer = self.call(
-            class,
-            RpcKind::Append,
-            &rpc::encode_append(request),
-            timeout,
-        );
+        let answer = (!has_later_commit(request)).then(|| {
+            self.call(
+                class,
+                RpcKind::Append,
+                &rpc::encode_append(request),
+                timeout,
+            )
+        });
         let peer = self.clone();
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|e| e.log_id).or(previous);
         let (vote, committed) = (request.vote, request.leader_commit);
         async move {
+            let superseded = || NetworkError::from_string("the leader's term has ended");
+            let answer = answer.ok_or_else(|| RPCError::Network(superseded()))?;
             let response = rpc::decode_append_response(&answer.await?).map_err(malformed)?;
             match &response {
                 AppendResponse::Success => peer.acknowledge(vote, last, committed),
@@ -412,6 +423,30 @@ mod tests {
             self.0.lock().push(kind);
             let gone = TransportError::Interrupted("gone".to_owned());
             Box::pin(std::future::ready(Err(gone)))
+        }
+    }
+
+    #[tokio::test]
+    async fn an_append_with_the_commit_of_a_later_term_is_not_sent() {
+        for (commit_term, is_sent) in [(1, true), (2, true), (3, false)] {
+            let ear = Arc::<Ear>::default();
+            let network = Network {
+                me: Member::from(1),
+                cluster_id: Arc::default(),
+                timing: RaftTiming::default(),
+                transport: Arc::<Ear>::clone(&ear),
+                acknowledged: Arc::default(),
+            };
+            let peer = network.peer(Member::from(2), &Address::default(), RpcClass::Append);
+            let request = AppendRequest {
+                vote: Vote::new_committed(2, Member::from(1)),
+                prev_log_id: Some(wire::log_id(1, 8)),
+                entries: Vec::new(),
+                leader_commit: Some(wire::log_id(commit_term, 13)),
+            };
+            let option = RPCOption::new(Duration::from_secs(1));
+            assert!(peer.append(&request, &option).await.is_err());
+            assert_eq!(ear.0.lock().len(), usize::from(is_sent), "{commit_term}");
         }
     }
 
