@@ -16,8 +16,8 @@ const SHORTAGE_PAUSE: Duration = Duration::from_millis(250);
 /// Deletes what the topics' retention does not keep: now and then, and when disk space is lacking.
 pub(crate) async fn run(node: &Broker) {
     let interval = node.config.retention_check_interval;
-    let first = tokio::time::Instant::now() + interval.min(FIRST_MAX);
-    let mut ticks = tokio::time::interval_at(first, interval);
+    let mut ticks = tokio::time::interval(interval);
+    ticks.reset_after(interval.min(FIRST_MAX));
     loop {
         let is_short = tokio::select! {
             biased;
