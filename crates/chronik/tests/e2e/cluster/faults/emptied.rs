@@ -1,10 +1,12 @@
 //! Disks that are lost: nodes that come back with empty directories.
 
+use chronik_protocol::Codec;
 use rustix::process::Signal;
 
-use super::super::Cluster;
 use super::super::load::Load;
+use super::super::{Cluster, Told};
 use super::{SMALL, impatient, replaced};
+use crate::wire::{batch, create_topic, produce};
 
 impl Cluster {
     /// Takes away what a node that does not run has stored.
@@ -30,6 +32,30 @@ async fn an_emptied_disk_is_filled_again() {
         ("voters_changed", &[heir]),
     ];
     cluster.assert_told(told, &[]).await;
+}
+
+/// The record is the first thing that the new journal gets, and larger than its first file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_disk_replicates_a_large_record() {
+    let mut cluster = Cluster::start();
+    let limit = [("max.message.bytes", "50000000")];
+    create_topic(&cluster.connect(1).await, "large", &limit).await;
+    let whole = |told: &Told| told.in_sync(3);
+    let told = cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
+    let leader = told.partitions.values().next().unwrap().leader;
+    let leader = usize::try_from(leader).unwrap();
+    let large = batch(Codec::None, &vec![b'.'; 20_000_000]);
+    let written = produce(&cluster.connect(leader).await, "large", large).await;
+    assert_eq!(written, Some((0, 0)));
+    let [emptied, other] = cluster.others(leader);
+    cluster.kill(emptied);
+    cluster.empty(emptied);
+    let without = |told: &Told| !told.in_sync(3);
+    cluster
+        .until_all_tell(&[leader, other], &["large"], without)
+        .await;
+    cluster.restart(emptied);
+    cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
 }
 
 /// Neither the empty directory nor the old one may lead: the third has everything.
