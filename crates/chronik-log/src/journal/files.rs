@@ -125,7 +125,10 @@ impl Files {
             return Ok(largest);
         }
         let bytes = spare_bytes(&shared.options, catalog_bytes);
-        self.prepare(shared, bytes).await
+        match self.prepare(shared, bytes).await {
+            Err(error) if error.is_full() => Ok(None),
+            prepared => prepared.map(Some),
+        }
     }
 
     /// Adds the file that the writer switches to; returns the oldest sequence still needed.
@@ -177,16 +180,13 @@ impl Files {
                 Some(Missing::FullSize(bytes)) if shared.has_space_for(bytes) => bytes,
                 Some(Missing::FullSize(_)) | None => return Ok(()),
             };
-            let Some(file) = self.prepare(shared, bytes).await? else {
-                return Ok(());
-            };
+            let file = self.prepare(shared, bytes).await?;
             self.inner.lock().add_free(file);
             self.freed.notify_one();
         }
     }
 
-    /// `None` if the disk is full.
-    async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<Option<JournalFile>, FileError> {
+    async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<JournalFile, FileError> {
         let slot = {
             let mut inner = self.inner.lock();
             inner.last_slot += 1;
@@ -198,14 +198,7 @@ impl Files {
             let (disk, dir) = (Arc::clone(&disk), dir.clone());
             chronik_io::task::blocking(move || JournalFile::prepare(&*disk, &dir, slot, bytes))
         };
-        let made = match prepared.await {
-            Err(error) if error.is_full() => {
-                // The logger name is an interface, and older than this module.
-                tracing::warn!(target: "chronik_log::manager::housekeeper", event = "journal_file_missing", %error, "cannot preallocate the next journal file");
-                return Ok(None);
-            }
-            made => made?,
-        };
+        let made = prepared.await?;
         made.file
             .sync()
             .await
@@ -213,7 +206,7 @@ impl Files {
         disk.sync_dir(&dir)
             .await
             .map_err(|e| FileError::new("sync", &dir, e))?;
-        Ok(Some(made))
+        Ok(made)
     }
 
     /// Removes the free files that better ones have replaced.

@@ -68,7 +68,13 @@ pub(super) async fn run(
 }
 
 async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(), FileError> {
-    shared.files.prepare_ahead(shared).await?;
+    match shared.files.prepare_ahead(shared).await {
+        // A checkpoint may free a file instead.
+        Err(error) if error.is_full() => {
+            tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
+        }
+        done => done?,
+    }
     let due = shared.since_checkpoint() >= shared.options.checkpoint_bytes;
     // Each is asked, because asking takes it back.
     let asked = shared.wants_roll_sync() | (again && shared.takes_up_again());
