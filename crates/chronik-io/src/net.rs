@@ -4,6 +4,9 @@
 //! `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Absent: socket options beyond
 //! `TCP_NODELAY`, because simulated sockets have none, and TLS.
 
+#[cfg(feature = "sim")]
+mod bandwidth;
+
 use std::io;
 
 use crate::fs::File;
@@ -14,9 +17,9 @@ pub use tokio::net::{
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
 #[cfg(feature = "sim")]
-pub use turmoil::net::{
-    TcpListener, TcpStream,
-    tcp::{OwnedReadHalf, OwnedWriteHalf},
+pub use {
+    bandwidth::{Bandwidth, OwnedReadHalf, TcpListener, TcpStream, set_bandwidth},
+    turmoil::net::tcp::OwnedWriteHalf,
 };
 
 /// The operating system's sockets in both worlds, for what is never simulated: the health pages.

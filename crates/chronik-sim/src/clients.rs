@@ -35,16 +35,22 @@ pub(crate) use self::members::Groups;
 pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::upkeep::Upkeep;
 use crate::recorder::Recorder;
+use crate::settings::Settings;
 
 pub(crate) const TOPIC: &str = "t";
 const PARTITIONS: i32 = 3;
 /// Content beyond a value's number.
 const FILLER_MAX: u64 = 6 << 10;
+/// The filler repeats after this many bytes.
+const FILLER_PERIOD: usize = 256;
+/// More than a batch of one record needs beside the filler.
+const BATCH_OVERHEAD: u64 = 100;
 
 /// What all clients share.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
     pub(crate) seed: u64,
+    pub(crate) settings: Settings,
     pub(crate) recorder: Recorder,
     /// Where they find the nodes.
     pub(crate) addresses: Vec<String>,
@@ -102,7 +108,16 @@ impl Clients {
 
     /// Makes the topic that all others use.
     pub(crate) async fn create_topic(self) -> turmoil::Result {
-        let configs = [("segment.bytes", "1048576")];
+        let batch_bytes = self.settings.batch_bytes_max;
+        // A batch must fit into a segment.
+        let segment_bytes = batch_bytes.unwrap_or(0).max(1 << 20).to_string();
+        let batch_bytes = batch_bytes.map(|bytes| bytes.to_string());
+        let mut configs = vec![("segment.bytes", segment_bytes.as_str())];
+        configs.extend(
+            batch_bytes
+                .as_deref()
+                .map(|bytes| ("max.message.bytes", bytes)),
+        );
         self.make_topic(TOPIC, PARTITIONS, &configs).await;
         Ok(())
     }
@@ -143,11 +158,14 @@ impl Clients {
     async fn writer(self, process: u32, idempotent: bool) {
         let rng = self.rng(process);
         let mut sent = 0;
+        let large = self.large_record(process, &rng);
+        // A retry after the producer has expired is a duplicate, in Kafka too.
+        let retries = idempotent && self.settings.producer_expiration_ms.is_none();
         while !self.is_stopping() {
             let options = ProducerOptions {
                 idempotent,
-                in_flight: if idempotent { 5 } else { 1 },
-                delivery_timeout: match idempotent {
+                in_flight: if retries { 5 } else { 1 },
+                delivery_timeout: match retries {
                     true => Duration::from_secs(30),
                     false => Duration::ZERO,
                 },
@@ -173,7 +191,10 @@ impl Clients {
                 let value = Value(u64::from(process) << 32 | sent);
                 sent += 1;
                 let partition = PartitionId::new(i32::try_from(rng.below(3)).unwrap_or(0));
-                let size = rng.below(FILLER_MAX) * rng.below(2);
+                let size = match large {
+                    Some((number, size)) if number == sent => size,
+                    _ => rng.below(FILLER_MAX) * rng.below(2),
+                };
                 let one = self.send(&producer, process, partition, value, size).await;
                 results.spawn(one);
                 if rng.below(3) == 0 {
@@ -182,6 +203,18 @@ impl Clients {
             }
             results.join_all().await;
         }
+    }
+
+    /// The number of a writer's one large record and the size of its filler. The first writer's fills
+    /// a batch of the largest size.
+    fn large_record(&self, process: u32, rng: &Rng) -> Option<(u64, u64)> {
+        let largest = self.settings.batch_bytes_max? - BATCH_OVERHEAD;
+        let size = match process {
+            1 => largest,
+            _ => rng.below(largest >> rng.below(4)),
+        };
+        // In half of the cases the node has written almost nothing before.
+        Some((1 + rng.below(100) * rng.below(2), size))
     }
 
     async fn send(
@@ -193,6 +226,7 @@ impl Clients {
         size: u64,
     ) -> impl Future<Output = ()> + Send + 'static {
         let recorder = self.recorder.clone();
+        let is_expiring = self.settings.producer_expiration_ms.is_some();
         let invoked = recorder.stamp();
         let record = ProducerRecord {
             timestamp: Timestamp::from_millis(1_700_000_000_000),
@@ -209,6 +243,15 @@ impl Clients {
                     maybe_written: false,
                 }),
             };
+            match &result {
+                Ok(_) if size > FILLER_MAX => {
+                    recorder.note(format_args!("a large record is acknowledged: {size} bytes"));
+                }
+                Err(error) if is_expiring && is_fatal_to_a_producer(&error.cause) => {
+                    recorder.violation(format_args!("I7: {process} {value}: {error}"));
+                }
+                _ => {}
+            }
             record_send(&recorder, process, invoked, partition, value, result);
         }
     }
@@ -433,6 +476,14 @@ impl Clients {
     }
 }
 
+/// A producer with one batch in flight has no gap in its sequence, whether its state expired or not.
+fn is_fatal_to_a_producer(error: &ClientError) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
+    )
+}
+
 fn record_send(
     recorder: &Recorder,
     process: u32,
@@ -450,19 +501,24 @@ fn record_send(
 
 /// The bytes of a value: its number, and a filler that follows from it.
 fn content(value: Value, size: u64) -> Bytes {
-    let filler = (0..size).map(|at| filler(value, at));
-    let bytes = value.0.to_be_bytes().into_iter().chain(filler);
-    bytes.collect()
+    let size = usize::try_from(size).unwrap_or(0);
+    let filler = filler(value).repeat(size.div_ceil(FILLER_PERIOD));
+    [&value.0.to_be_bytes(), &filler[..size]].concat().into()
 }
 
-fn filler(value: Value, at: u64) -> u8 {
-    value.0.wrapping_mul(31).wrapping_add(at).to_le_bytes()[0]
+/// One period of a value's filler.
+fn filler(value: Value) -> [u8; FILLER_PERIOD] {
+    let first = value.0.wrapping_mul(31);
+    std::array::from_fn(|at| first.wrapping_add(at as u64).to_le_bytes()[0])
 }
 
 /// The value that this is the content of, if it is whole.
 pub(crate) fn value_of(content: &Bytes) -> Option<Value> {
     let (number, rest) = content.split_first_chunk()?;
     let value = Value(u64::from_be_bytes(*number));
-    let whole = (0..).zip(rest).all(|(at, byte)| *byte == filler(value, at));
-    whole.then_some(value)
+    let period = filler(value);
+    let mut chunks = rest.chunks(FILLER_PERIOD);
+    chunks
+        .all(|chunk| period.starts_with(chunk))
+        .then_some(value)
 }

@@ -37,18 +37,20 @@ pub use self::blows::Kind;
 use crate::clients::{Clients, KEYED, RESTLESS};
 use crate::machine::{Machine, Plan, Variant};
 use crate::run::{Load, Report, run as run_scenario};
+use crate::settings::Settings;
 use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
 const NODES: usize = 3;
 
-/// Runs a seed to its end; with `only` all trouble is of that kind.
+/// Runs a seed to its end; with `only`, all faults are of that kind and the limits are not drawn.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let plan = Plan {
         seed,
         variant: Variant::Honest,
         machines: NODES,
+        settings: only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED),
     };
     let load = Load {
         replicas: 3,

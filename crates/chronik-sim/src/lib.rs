@@ -23,6 +23,7 @@ pub mod node_scenario;
 mod panics;
 mod recorder;
 mod run;
+mod settings;
 pub mod steered;
 mod trouble;
 mod watch;

@@ -20,10 +20,13 @@ use chronik_types::{NodeId, Timestamp};
 use tokio::sync::Notify;
 
 use crate::lying_disk::LyingDisk;
+use crate::settings::Settings;
 
 /// The machines' names, from the first on. The last is that of a second process that claims to be a
 /// node.
 const NAMES: [&str; 4] = ["node-1", "node-2", "node-3", "double"];
+/// The port of the internal listener.
+pub(crate) const INTERNAL_PORT: u16 = 9192;
 pub(crate) const DATA_DIR: &str = "/data";
 
 /// Wall-clock milliseconds at which every simulation begins.
@@ -60,15 +63,17 @@ pub(crate) struct Plan {
     pub(crate) variant: Variant,
     /// How many machines there are.
     pub(crate) machines: usize,
+    pub(crate) settings: Settings,
 }
 
 impl Plan {
     /// How long a broker may be silent: mostly short, so that more happens in a run.
     pub(crate) fn session(&self) -> Duration {
-        match self.seed % 4 {
-            0 => Duration::from_secs(9),
-            _ => Duration::from_secs(2),
-        }
+        let usual = match self.seed % 4 {
+            0 => 9000,
+            _ => 2000,
+        };
+        Duration::from_millis(self.settings.broker_session_ms.unwrap_or(usual))
     }
 
     /// Whether some topics are `quorum-memory`: who restarts has lost some of them, perhaps.
@@ -108,14 +113,15 @@ impl Plan {
         }
     }
 
-    /// Of a journal file, and between two checkpoints.
-    const fn journal_bytes(&self) -> &'static str {
-        match self.variant {
-            // Small, so that files fill, roll and are checkpointed within seconds.
-            Variant::Honest => "1048576",
-            // A second file would tell the node what the first one lacks: it is the checker that is tried.
-            Variant::LyingJournal => "33554432",
-        }
+    /// Gives a disk its size and its sync latency.
+    fn configure(&self, disk: SimDisk) -> SimDisk {
+        let slow = Fault::SlowSync {
+            min: Duration::from_micros(100),
+            max: Duration::from_millis(6),
+        };
+        disk.inject("*", slow);
+        disk.set_capacity(self.settings.disk_bytes);
+        disk
     }
 
     /// How long a follower may lag.
@@ -150,7 +156,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(plan: Plan, at: usize) -> Self {
-        let disk = slow(SimDisk::seeded(plan.seed ^ (at as u64) << 40));
+        let disk = plan.configure(SimDisk::seeded(plan.seed ^ (at as u64) << 40));
         Self {
             name: NAMES[at],
             host: Host::new(plan, at, disk.clone()),
@@ -169,7 +175,7 @@ impl Machine {
     pub(crate) fn replace_disk(&mut self) -> SimDisk {
         self.disk_changes += 1;
         let empty = SimDisk::seeded(self.plan.seed ^ self.disk_changes << 50);
-        self.put_disk(slow(empty))
+        self.put_disk(self.plan.configure(empty))
     }
 
     /// The next node finds this disk. Returns the one that was.
@@ -180,7 +186,8 @@ impl Machine {
 
     /// What the disk holds now, to be put back later.
     pub(crate) fn copy_disk(&self) -> SimDisk {
-        slow(self.disk.copy(self.plan.seed ^ self.disk_changes << 40))
+        self.plan
+            .configure(self.disk.copy(self.plan.seed ^ self.disk_changes << 40))
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -194,16 +201,6 @@ impl Machine {
         }
         self.host.state().inspector.clone()
     }
-}
-
-/// A disk's syncs take their time.
-fn slow(disk: SimDisk) -> SimDisk {
-    let slow = Fault::SlowSync {
-        min: Duration::from_micros(100),
-        max: Duration::from_millis(6),
-    };
-    disk.inject("*", slow);
-    disk
 }
 
 /// What a clock that is right shows, in milliseconds since 1970.
@@ -411,6 +408,7 @@ impl Host {
         let Shared { plan, at, .. } = &*self.0;
         let id = (self.state().poses_as + 1).to_string();
         let advertised = format!("{}:9092", NAMES[*at]);
+        let internal = format!("0.0.0.0:{INTERNAL_PORT}");
         let session = plan.session().as_millis();
         let (heartbeat, session) = ((session / 4).to_string(), session.to_string());
         let settings = [
@@ -418,7 +416,7 @@ impl Host {
             ("log.dirs", DATA_DIR),
             ("listeners", "0.0.0.0:9092"),
             ("advertised.listeners", &*advertised),
-            ("chronik.internal.listener", "0.0.0.0:9192"),
+            ("chronik.internal.listener", &*internal),
             ("chronik.cluster.secret", "known to simulated nodes"),
             ("chronik.http.listener", ""),
             ("min.insync.replicas", plan.in_sync_min()),
@@ -428,8 +426,6 @@ impl Host {
             ("broker.session.timeout.ms", &*session),
             ("replica.lag.time.max.ms", plan.lag_max()),
             ("leader.imbalance.check.interval.seconds", "3"),
-            ("chronik.journal.file.bytes", plan.journal_bytes()),
-            ("chronik.checkpoint.max.bytes", plan.journal_bytes()),
             ("offsets.topic.segment.bytes", "1048576"),
             ("log.cleaner.backoff.ms", "200"),
             ("log.retention.check.interval.ms", "1000"),
@@ -438,17 +434,24 @@ impl Host {
             ("offset.metadata.max.bytes", "16384"),
             ("group.initial.rebalance.delay.ms", "50"),
             ("group.min.session.timeout.ms", "100"),
-            // Not what this machine has.
-            ("chronik.memory.budget.bytes", "67108864"),
         ];
-        let settings = settings.into_iter().chain(self.state().settings.clone());
+        let drawn = plan.settings.of_node();
+        let drawn: Vec<_> = drawn
+            .map(|(name, value)| (name, value.to_string()))
+            .collect();
+        let drawn = drawn.iter().map(|(name, value)| (*name, value.as_str()));
+        let settings = settings
+            .into_iter()
+            .chain(drawn)
+            .chain(self.state().settings.clone());
         let given = settings.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::Flag));
         let mut config = NodeConfig::resolve(given).expect("the settings above are legal");
         config.metadata_snapshots = plan.metadata_snapshots();
+        config.open_files_max = Some(plan.settings.open_files_max);
         if plan.machines > 1 {
             let voter = |(id, name): (i32, &&str)| Voter {
                 node_id: NodeId::new(id),
-                address: format!("{name}:9192"),
+                address: format!("{name}:{INTERNAL_PORT}"),
             };
             config.voters = (1..).zip(&NAMES[..plan.machines]).map(voter).collect();
             // For the first start: disks that are lost later must not make up another cluster.

@@ -17,6 +17,7 @@ use tracing::Level;
 use crate::clients::Clients;
 use crate::machine::{Plan, Variant};
 use crate::run::{Load, Report, run as run_scenario};
+use crate::settings::Settings;
 use crate::trouble::{Trouble, millis};
 use crate::world::{Stuck, World};
 
@@ -27,6 +28,12 @@ pub fn run(seed: u64, variant: Variant, level: Level) -> Report {
         seed,
         variant,
         machines: 1,
+        settings: match variant {
+            Variant::Honest => Settings::draw(seed),
+            // A second journal file would show the node what the first lacks, and this variant tests
+            // the checker.
+            Variant::LyingJournal => Settings::FIXED.with_journal_file_bytes(32 << 20),
+        },
     };
     let load = Load {
         replicas: 1,

@@ -26,6 +26,8 @@ const SNAPSHOT_INSTALLED: &str = "metadata_snapshot_installed";
 pub struct Report {
     /// Everything that happened; the same seed gives the same log.
     pub log: EventLog,
+    /// The limits that the run had, as `name=value` pairs.
+    pub settings: String,
     /// What clients did and learned.
     pub history: History,
     /// Promises that were broken, in words.
@@ -107,9 +109,11 @@ pub(crate) fn run(
     let recorder = Recorder::default();
     let listener = NodeLog::new(&recorder, level);
     let _listening = tracing::subscriber::set_default(listener);
+    recorder.note(format_args!("settings: {}", plan.settings));
     let mut world = World::new(plan, &recorder);
     let clients = Clients {
         seed: plan.seed,
+        settings: plan.settings,
         recorder: recorder.clone(),
         addresses: addresses(plan.machines),
         replicas: load.replicas,
@@ -135,6 +139,7 @@ pub(crate) fn run(
     Report {
         snapshots_installed: log.text().matches(SNAPSHOT_INSTALLED).count(),
         log,
+        settings: plan.settings.to_string(),
         history,
         violations,
         elapsed: world.sim.elapsed(),

@@ -20,6 +20,7 @@ use crate::clients::Clients;
 use crate::cluster_scenario::{inspectors, is_whole, shown_by_all};
 use crate::machine::{DATA_DIR, Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
+use crate::settings::Settings;
 use crate::world::{Stuck, World};
 
 /// The nodes, with their clients and their time.
@@ -41,6 +42,7 @@ pub fn run(
         seed,
         variant: Variant::Honest,
         machines,
+        settings: Settings::FIXED,
     };
     let load = Load {
         replicas: i16::try_from(machines).unwrap_or(1),

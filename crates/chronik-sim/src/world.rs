@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use chronik_io::fs::sim::{Fault, FaultId};
 use chronik_io::fs::{Disk as _, SimDisk};
+use chronik_io::net::{Bandwidth, set_bandwidth};
 use chronik_io::{ExitCode, Rng};
 
 use crate::clients::{Clients, Groups};
-use crate::machine::{DATA_DIR, Life, Machine, Plan};
+use crate::machine::{DATA_DIR, INTERNAL_PORT, Life, Machine, Plan};
 use crate::recorder::Recorder;
 use crate::trouble::{Trouble, coin, millis};
 use crate::watch::Watch;
@@ -61,6 +62,11 @@ pub(crate) struct World<'a> {
 
 impl World<'_> {
     pub(crate) fn new(plan: Plan, recorder: &Recorder) -> Self {
+        let bandwidth = |bytes_per_second| Bandwidth {
+            port: INTERNAL_PORT,
+            bytes_per_second,
+        };
+        set_bandwidth(plan.settings.link_bytes_per_second.map(bandwidth));
         let mut sim = turmoil::Builder::new()
             .simulation_duration(Duration::from_secs(3600))
             .tick_duration(Duration::from_millis(1))
@@ -303,7 +309,8 @@ impl World<'_> {
         if let Some(fault) = fault {
             self.machines[at].disk.heal(fault);
         }
-        self.machines[at].disk.set_capacity(None);
+        let capacity = self.plan.settings.disk_bytes;
+        self.machines[at].disk.set_capacity(capacity);
         // A node that is about to end itself has the time to do so.
         self.run_for(Duration::from_millis(20))?;
         self.machines[at].may_end = false;

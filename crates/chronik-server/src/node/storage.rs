@@ -83,7 +83,10 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
         upkeep: BrokerSettings { image, config }.log_maintenance(),
         // Half of what the process may open: connections need the rest.
-        open_files_max: chronik_io::open_files_max() / 2,
+        open_files_max: config
+            .open_files_max
+            .unwrap_or_else(chronik_io::open_files_max)
+            / 2,
         ..LogManagerOptions::default()
     }
 }

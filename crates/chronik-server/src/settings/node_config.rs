@@ -101,6 +101,8 @@ pub struct NodeConfig {
     /// When the metadata log makes snapshots. No setting has it: what suits one node suits all, and a
     /// simulation wants more of them.
     pub metadata_snapshots: SnapshotLimits,
+    /// The limit of file descriptors; `None` asks the operating system. Only the simulation sets it.
+    pub open_files_max: Option<usize>,
     /// Every setting's text and where it came from, by name: for DescribeConfigs, and for the
     /// broker-wide defaults of topic settings.
     pub values: BTreeMap<&'static str, (String, Source)>,
@@ -250,6 +252,7 @@ impl NodeConfig {
             disk_reserve_bytes: Some(read.parsed("chronik.disk.reserve.bytes")?)
                 .filter(|bytes| *bytes > 0),
             metadata_snapshots: SnapshotLimits::default(),
+            open_files_max: None,
             listeners,
             values,
         })

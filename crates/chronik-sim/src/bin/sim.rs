@@ -22,7 +22,7 @@ const USAGE: &str = "usage: sim [node | cluster] [--seed N | --seeds A..B] [--mi
   --jobs N      run N seeds at a time (default: as many as there are cores)
   --log         print the whole event log of each seed
   --debug       have nodes log at level debug, which gives the event log another hash
-  --only KIND   trouble of one kind for the three nodes";
+  --only KIND   faults of one kind for the three nodes, with fixed limits";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Scenario {
@@ -190,6 +190,7 @@ fn print(name: &str, seed: u64, report: &Report, log: bool) {
         println!("  {violation}");
     }
     if !report.violations.is_empty() {
+        println!("  settings: {}", report.settings);
         println!("  replay: cargo xtask sim {name} --seed {seed} --log");
     }
 }

@@ -1,5 +1,6 @@
 //! The simulation: that it repeats itself, that nodes keep their promises, and that it can fail.
 
+mod bandwidth;
 mod scenarios;
 
 use chronik_sim::{Report, Variant, cluster_scenario, node_scenario};
@@ -16,9 +17,10 @@ fn cluster(seed: u64) -> Report {
 fn assert_clean(name: &str, seed: u64, report: &Report) {
     assert!(
         report.violations.is_empty(),
-        "{}\n{:#?}\nreplay: cargo xtask sim {name} --seed {seed} --log",
+        "{}\n{:#?}\nsettings: {}\nreplay: cargo xtask sim {name} --seed {seed} --log",
         report.summary(),
-        report.violations
+        report.violations,
+        report.settings
     );
 }
 
@@ -66,7 +68,7 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() 
 }
 
 fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
-    let (mut snapshots, mut compacted) = (0, false);
+    let (mut snapshots, mut compacted, mut large) = (0, false, false);
     let mut unseen = vec![
         "compacted",
         "durability_changed",
@@ -78,6 +80,7 @@ fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
         let report = cluster(seed);
         snapshots += report.snapshots_installed;
         compacted |= report.keys_compacted;
+        large |= report.log.text().contains("a large record is acknowledged");
         assert_clean("cluster", seed, &report);
         for line in report
             .log
@@ -89,6 +92,7 @@ fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
         }
     }
     assert!(unseen.is_empty(), "the restless topic is spared {unseen:?}");
+    assert!(large, "no seed writes a large record");
     assert!(snapshots > 0, "no seed installs a snapshot of the metadata");
     assert!(compacted, "no seed compacts the topic with keys");
 }

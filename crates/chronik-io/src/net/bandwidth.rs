@@ -1,0 +1,217 @@
+//! Simulated sockets with limited bandwidth; turmoil itself only adds latency.
+//!
+//! The receiver is paced: after each read of a few KiB it waits until the link has had the time to
+//! carry them. All limited connections from one host to another share that time, in turns. Absent:
+//! backpressure on the sender before turmoil's buffer is full, and pacing before `into_split`, which
+//! leaves out the handshake.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::{Deref, DerefMut};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+use turmoil::ToSocketAddrs;
+use turmoil::net::{self, tcp};
+
+/// The most that one connection receives before the others have their turn.
+const TURN_BYTES: usize = 4096;
+
+/// Timers are no finer than this, so a shorter wait is carried over to the next read.
+const WAIT_MIN: Duration = Duration::from_millis(1);
+
+/// The speed of all connections to one port, in each direction between two hosts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bandwidth {
+    /// The listening port.
+    pub port: u16,
+    /// At least 1.
+    pub bytes_per_second: u64,
+}
+
+#[derive(Default)]
+struct Links {
+    limit: Option<Bandwidth>,
+    /// By sender and receiver, the simulated time until which the link is busy.
+    busy_until: BTreeMap<(IpAddr, IpAddr), Duration>,
+}
+
+thread_local! {
+    /// A simulation runs all its hosts in one thread.
+    static LINKS: RefCell<Links> = RefCell::default();
+}
+
+/// Sets the bandwidth for the simulation that this thread runs next.
+pub fn set_bandwidth(limit: Option<Bandwidth>) {
+    let busy_until = BTreeMap::new();
+    LINKS.set(Links { limit, busy_until });
+}
+
+/// turmoil's listener, for streams of this module.
+pub struct TcpListener(net::TcpListener);
+
+impl TcpListener {
+    /// Listens on an address of the current host.
+    pub async fn bind(addr: impl ToSocketAddrs) -> io::Result<Self> {
+        net::TcpListener::bind(addr).await.map(Self)
+    }
+
+    /// The next connection and its peer.
+    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let (stream, peer) = self.0.accept().await?;
+        Ok((TcpStream(stream), peer))
+    }
+
+    /// The address that it listens on.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+}
+
+impl std::fmt::Debug for TcpListener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TcpListener")
+    }
+}
+
+/// turmoil's stream, with a read half that keeps to the bandwidth.
+#[derive(Debug)]
+pub struct TcpStream(net::TcpStream);
+
+impl TcpStream {
+    /// Connects to a simulated host.
+    pub async fn connect(addr: impl ToSocketAddrs) -> io::Result<Self> {
+        net::TcpStream::connect(addr).await.map(Self)
+    }
+
+    /// The two directions of the connection.
+    #[must_use]
+    pub fn into_split(self) -> (OwnedReadHalf, tcp::OwnedWriteHalf) {
+        let ends = self.0.peer_addr().ok().zip(self.0.local_addr().ok());
+        let limit = LINKS.with_borrow(|links| links.limit);
+        let link = ends.zip(limit).and_then(|((peer, local), limit)| {
+            let is_limited = [peer.port(), local.port()].contains(&limit.port);
+            (is_limited && peer.ip() != local.ip()).then_some(Link {
+                hosts: (peer.ip(), local.ip()),
+                bytes_per_second: limit.bytes_per_second,
+            })
+        });
+        let (inner, writer) = self.0.into_split();
+        let busy = None;
+        (OwnedReadHalf { inner, link, busy }, writer)
+    }
+}
+
+impl Deref for TcpStream {
+    type Target = net::TcpStream;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for TcpStream {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl AsyncRead for TcpStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for TcpStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+/// The receiving half of a [`TcpStream`].
+#[derive(Debug)]
+pub struct OwnedReadHalf {
+    inner: tcp::OwnedReadHalf,
+    /// `None` where the bandwidth is unlimited.
+    link: Option<Link>,
+    /// Ends when the link has carried the last read.
+    busy: Option<Pin<Box<Sleep>>>,
+}
+
+impl Deref for OwnedReadHalf {
+    type Target = tcp::OwnedReadHalf;
+
+    fn deref(&self) -> &Self::Target {
+        &self.inner
+    }
+}
+
+impl DerefMut for OwnedReadHalf {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.inner
+    }
+}
+
+impl AsyncRead for OwnedReadHalf {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Some(link) = self.link else {
+            return Pin::new(&mut self.inner).poll_read(cx, buf);
+        };
+        if let Some(busy) = &mut self.busy {
+            ready!(busy.as_mut().poll(cx));
+            self.busy = None;
+        }
+        let mut turn = ReadBuf::new(buf.initialize_unfilled_to(buf.remaining().min(TURN_BYTES)));
+        ready!(Pin::new(&mut self.inner).poll_read(cx, &mut turn))?;
+        let bytes = turn.filled().len();
+        buf.advance(bytes);
+        let wait = link.carry(bytes);
+        self.busy = (wait >= WAIT_MIN).then(|| Box::pin(tokio::time::sleep(wait)));
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// One direction between two hosts.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    hosts: (IpAddr, IpAddr),
+    bytes_per_second: u64,
+}
+
+impl Link {
+    /// Queues bytes on the link; returns the time until they have passed.
+    fn carry(self, bytes: usize) -> Duration {
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.bytes_per_second);
+        LINKS.with_borrow_mut(|links| {
+            let busy_until = links.busy_until.entry(self.hosts).or_default();
+            *busy_until = now.max(*busy_until) + takes;
+            busy_until.saturating_sub(now)
+        })
+    }
+}
