@@ -7,7 +7,8 @@ use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -115,6 +116,44 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     #[cfg(feature = "sim")]
     {
         work()
+    }
+}
+
+/// Runs `work` in a task of its own, so that it goes on while the caller is not polled. Its panic
+/// becomes the caller's.
+pub async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    let is_isolated = panic::is_isolated();
+    let mut work = Box::pin(work);
+    let work = poll_fn(move |cx| panic::with_isolation(is_isolated, || work.as_mut().poll(cx)));
+    let (sender, result) = tokio::sync::oneshot::channel();
+    spawn_boxed(Box::pin(async move {
+        let _ = sender.send(catch_panic(work).await);
+    }));
+    match result.await {
+        Ok(Ok(value)) => value,
+        Ok(Err(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down and will not poll this again.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Waits for `future` from within [`blocking`] work. In simulation that work runs on the only
+/// thread, so the future must be ready at once.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(std::thread::Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let mut future = pin!(tokio::task::unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(value) => return value,
+            Poll::Pending if cfg!(feature = "sim") => panic!("the simulation's thread would block"),
+            Poll::Pending => std::thread::park(),
+        }
     }
 }
 

@@ -94,6 +94,8 @@ pub struct LogManagerOptions {
     /// Steps in which a file is truncated before it is unlinked.
     /// On a real disk a multiple of the page cache's largest folio, 2 MiB with pages of 4 KiB.
     pub delete_step_bytes: u64,
+    /// Bytes of the [`crate::CodecPool`].
+    pub codec_memory_bytes: usize,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,
     /// Bytes that a compaction, or a further journal file, leaves free on the disk.
@@ -118,6 +120,7 @@ impl Default for LogManagerOptions {
             recent_bytes: 64 << 20,
             index_sync_bytes: 8 << 20,
             delete_step_bytes: 16 << 20,
+            codec_memory_bytes: 32 << 20,
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
             segment_bytes_max: u64::MAX,

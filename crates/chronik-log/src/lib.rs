@@ -9,6 +9,7 @@
 //! Absent: replication and high watermarks, transactions' indexes.
 
 mod batch;
+mod codec_pool;
 mod config;
 mod epochs;
 mod error;
@@ -21,6 +22,7 @@ mod producers;
 mod shared;
 mod stats;
 
+pub use codec_pool::{CodecPool, CodecPoolBusy};
 pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType};
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;

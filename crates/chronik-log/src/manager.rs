@@ -31,6 +31,7 @@ use chronik_io::task::spawn_owner;
 use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
 use tokio::task::JoinHandle;
 
+use crate::codec_pool::CodecPool;
 use crate::config::{Layout, LogConfig, LogManagerOptions, MaintenanceOptions};
 use crate::error::{FileError, LogError, OpenError};
 use crate::journal::record::LogId;
@@ -325,6 +326,12 @@ impl LogManager {
     /// Ready at once unless a checkpoint has to free a file or too much waits for the disk.
     pub async fn wait_for_journal_space(&self) {
         self.shared.queue.wait_for_journal_space().await;
+    }
+
+    /// The memory and threads for decompression, which produce requests share with the logs.
+    #[must_use]
+    pub fn codec_pool(&self) -> &CodecPool {
+        &self.shared.codecs
     }
 
     /// Waits until everything appended before the call is durable.

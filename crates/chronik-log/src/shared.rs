@@ -13,6 +13,7 @@ use chronik_io::sync::Mutex;
 use chronik_types::Offset;
 use tokio::sync::{Notify, watch};
 
+use crate::codec_pool::CodecPool;
 use crate::config::{Layout, LogManagerOptions, MaintenanceOptions};
 use crate::error::FileError;
 use crate::journal::files::Files;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) removing: Notify,
     /// What the remover waits for.
     pub(crate) regions: FileRegions,
+    pub(crate) codecs: CodecPool,
     /// Of all compactions.
     pub(crate) cleaning_bandwidth: Bandwidth,
     /// As it is now; `options` has what it was at the start.
@@ -77,6 +79,11 @@ impl Shared {
             housekeeping: Notify::new(),
             removing: Notify::new(),
             regions: FileRegions::default(),
+            codecs: CodecPool::new(
+                env.clock.clone(),
+                env.waits.clone(),
+                options.codec_memory_bytes,
+            ),
             cleaning_bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
             upkeep: watch::Sender::new(options.upkeep),
             stats: Counters::default(),

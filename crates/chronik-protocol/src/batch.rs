@@ -21,6 +21,8 @@ mod header;
 mod recompress;
 mod record;
 mod retain;
+mod rewrite;
+mod stream;
 mod validate;
 
 pub use builder::{BatchBuilder, ProducerStamp};
@@ -31,8 +33,10 @@ pub use header::{
 };
 pub use recompress::recompress;
 pub use record::{Record, RecordHeader, RecordIter};
-pub use retain::{OpenBatch, StoredRecord, without_records};
-pub use validate::{BatchInfo, BatchLimits, RecordFacts, inspect_records, validate};
+pub use retain::{StoredRecord, for_each_record, retain, without_records};
+pub use rewrite::rewrite_demand;
+pub use stream::read_demand;
+pub use validate::{RecordInfo, RecordSummary, find_record, inspect_records, validate};
 
 /// CRC-32C, by the processor's own instruction where it has one.
 fn crc32c(bytes: &[u8]) -> u32 {

@@ -1,13 +1,19 @@
 //! The four codecs of record batches, in the framing that Kafka's clients use.
 //!
-//! Keeps I14: output is bounded by the caller's budget and grows with what was really produced,
-//! never with what the input claims; beside it a decoder's own state keeps at most
-//! 16 MiB resident, or the budget if that is greater. Growing may hold the old and the new buffer for a moment.
-//! Absent: dictionaries, and levels of lz4, which packs alike at all of them.
+//! Keeps I14: both directions work on a stream, in memory that the caller limits.
+//! Absent: dictionaries, and the levels of lz4, which compresses the same at all of them.
 
-use std::io::{Read, Write};
+mod budget;
+mod compressor;
+mod decompressor;
+mod lz4;
 
-use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+pub use budget::{CodecDemand, CodecLimits};
+pub(crate) use compressor::Compressor;
+pub(crate) use decompressor::Decompressor;
+
+/// What xerial's snappy stream starts with; its version and the oldest compatible one follow.
+const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 
 /// How the records of a batch are compressed: bits 0 to 2 of its attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -67,12 +73,12 @@ impl From<Codec> for Compression {
     }
 }
 
-/// Why compressed bytes cannot be opened.
+/// Why a codec failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// There is more than the budget.
+    /// It needs more than the caller's limits.
     OverBudget,
-    /// The codec's own words.
+    /// The codec's error message.
     Malformed(String),
 }
 
@@ -82,139 +88,47 @@ impl Failure {
     }
 }
 
-/// Opens `input`, at most `budget` bytes of it.
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::malformed(error)
+    }
+}
+
+/// Decompresses all of `input`, which is not [`Codec::None`], to at most `budget` bytes.
 pub(crate) fn decompress(codec: Codec, input: &[u8], budget: usize) -> Result<Vec<u8>, Failure> {
-    match codec {
-        Codec::None if input.len() > budget => Err(Failure::OverBudget),
-        Codec::None => Ok(input.to_vec()),
-        Codec::Gzip => read_bounded(flate2::bufread::MultiGzDecoder::new(input), budget),
-        Codec::Snappy => unsnap(input, budget),
-        Codec::Lz4 => read_bounded(FrameDecoder::new(input), budget),
-        Codec::Zstd => {
-            // zstd accepts a window of up to 128 MiB, which level 22 declares whatever its input. It
-            // touches only as much of the window as it has produced, and the budget bounds that.
-            let decoder =
-                zstd::stream::read::Decoder::with_buffer(input).map_err(Failure::malformed)?;
-            read_bounded(decoder, budget)
-        }
-    }
-}
-
-fn read_bounded(mut reader: impl Read, budget: usize) -> Result<Vec<u8>, Failure> {
-    let mut out = Vec::new();
-    let mut filled = 0;
-    loop {
-        if filled == out.len() {
-            if filled > budget {
-                return Err(Failure::OverBudget);
-            }
-            // One byte above the budget tells a stream that ends there from one that goes on.
-            let more = filled.max(16 << 10).min(budget.saturating_add(1) - filled);
-            out.reserve_exact(more);
-            out.resize(filled + more, 0);
-        }
-        match reader.read(&mut out[filled..]) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) => return Err(Failure::malformed(error)),
-        }
-    }
-    if filled > budget {
-        return Err(Failure::OverBudget);
-    }
-    out.truncate(filled);
-    Ok(out)
-}
-
-/// What xerial's stream starts with; its version and the oldest compatible one follow.
-const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
-const XERIAL_BLOCK: usize = 32 << 10;
-
-/// A snappy block cannot say more than 64 bytes with 3, so a longer claim is a lie.
-const SNAPPY_RATIO_MAX: usize = 22;
-
-fn unsnap(input: &[u8], budget: usize) -> Result<Vec<u8>, Failure> {
-    let mut out = Vec::new();
-    let Some(rest) = input.strip_prefix(&XERIAL_MAGIC) else {
-        unsnap_block(input, budget, &mut out)?;
-        return Ok(out);
+    let limits = CodecLimits {
+        decompressed_bytes: budget,
+        ..CodecLimits::NONE
     };
-    let truncated = || Failure::malformed("snappy stream ends within a block");
-    let mut rest = rest.get(8..).ok_or_else(truncated)?;
-    while !rest.is_empty() {
-        let (length, blocks) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
-        let length = u32::from_be_bytes(*length) as usize;
-        let block = blocks.get(..length).ok_or_else(truncated)?;
-        unsnap_block(block, budget, &mut out)?;
-        rest = &blocks[length..];
+    let mut decompressor = Decompressor::new(codec, input, limits)?;
+    let (mut out, mut chunk) = (Vec::new(), Vec::new());
+    decompressor.next_chunk(&mut out)?;
+    loop {
+        decompressor.next_chunk(&mut chunk)?;
+        if chunk.is_empty() {
+            return Ok(out);
+        }
+        out.extend_from_slice(&chunk);
     }
-    Ok(out)
 }
 
-fn unsnap_block(block: &[u8], budget: usize, out: &mut Vec<u8>) -> Result<(), Failure> {
-    let length = snap::raw::decompress_len(block).map_err(Failure::malformed)?;
-    if length > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
-        return Err(Failure::malformed(
-            "snappy block declares an impossible uncompressed size",
-        ));
-    }
-    let start = out.len();
-    if length > budget - start {
-        return Err(Failure::OverBudget);
-    }
-    out.resize(start + length, 0);
-    snap::raw::Decoder::new()
-        .decompress(block, &mut out[start..])
-        .map_err(Failure::malformed)?;
-    Ok(())
-}
-
-/// Compresses.
+/// Compresses all of `input`.
 pub(crate) fn compress(how: Compression, input: &[u8]) -> Result<Vec<u8>, Failure> {
-    match how.codec {
-        Codec::None => Ok(input.to_vec()),
-        Codec::Gzip => {
-            let level = how.level.and_then(|level| u32::try_from(level).ok());
-            let level = level.map_or_else(flate2::Compression::default, |level| {
-                flate2::Compression::new(level.min(9))
-            });
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-            encoder.write_all(input).map_err(Failure::malformed)?;
-            encoder.finish().map_err(Failure::malformed)
-        }
-        Codec::Snappy => {
-            let mut out = XERIAL_MAGIC.to_vec();
-            out.extend_from_slice(&1u32.to_be_bytes());
-            out.extend_from_slice(&1u32.to_be_bytes());
-            let mut encoder = snap::raw::Encoder::new();
-            for part in input.chunks(XERIAL_BLOCK) {
-                let block = encoder.compress_vec(part).map_err(Failure::malformed)?;
-                let length = u32::try_from(block.len()).map_err(Failure::malformed)?;
-                out.extend_from_slice(&length.to_be_bytes());
-                out.extend_from_slice(&block);
-            }
-            Ok(out)
-        }
-        Codec::Lz4 => {
-            // Kafka's reader knows neither linked blocks nor the legacy frame.
-            let info = FrameInfo::new()
-                .block_mode(BlockMode::Independent)
-                .block_size(BlockSize::Max64KB);
-            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
-            encoder.write_all(input).map_err(Failure::malformed)?;
-            encoder.finish().map_err(Failure::malformed)
-        }
-        Codec::Zstd => {
-            // In one call zstd knows the input's size and fits its tables to it. As a stream it
-            // would take 700 MiB at level 22.
-            zstd::bulk::compress(input, how.level.unwrap_or(0)).map_err(Failure::malformed)
-        }
-    }
+    let mut compressor = Compressor::new(how, input.len(), Vec::new())?;
+    compressor.write(input)?;
+    compressor.finish()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+    use zstd::zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer};
+
     use super::*;
+
+    const COMPRESSED: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
     fn sample(length: usize) -> Vec<u8> {
         (0..length).map(|i| (i / 97 % 251) as u8).collect()
@@ -222,7 +136,7 @@ mod tests {
 
     #[test]
     fn what_was_compressed_opens_at_exactly_its_size() {
-        for codec in Codec::ALL {
+        for codec in COMPRESSED {
             for length in [0, 1, 1000, 100_000, 1_000_000] {
                 let plain = sample(length);
                 let packed = compress(codec.into(), &plain).expect("compresses");
@@ -238,10 +152,12 @@ mod tests {
 
     #[test]
     fn a_cut_or_changed_stream_is_refused_or_opens_within_the_budget() {
-        for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        for codec in COMPRESSED {
             let packed = compress(codec.into(), &sample(2000)).expect("compresses");
             for cut in 0..packed.len() {
-                let _ = decompress(codec, &packed[..cut], 4000);
+                let truncated = decompress(codec, &packed[..cut], 4000);
+                // Snappy's framing has no end mark.
+                assert!(truncated.is_err() || (codec, cut) == (Codec::Snappy, 16));
                 let mut changed = packed.clone();
                 changed[cut] ^= 0x41;
                 if let Ok(opened) = decompress(codec, &changed, 4000) {
@@ -262,6 +178,78 @@ mod tests {
             let opened = decompress(Codec::Zstd, &packed, 1 << 20).expect("is valid");
             assert_eq!(opened, sample(100));
         }
+    }
+
+    #[test]
+    fn a_zstd_window_counts_against_the_memory_limit_as_it_fills() {
+        let mut encoder = zstd::stream::Encoder::new(Vec::new(), 1).expect("has memory");
+        encoder.window_log(27).expect("is in range");
+        encoder.write_all(&vec![0; 8 << 20]).expect("compresses");
+        let packed = encoder.finish().expect("compresses");
+        let read = |memory| {
+            let limits = CodecLimits {
+                memory,
+                ..CodecLimits::NONE
+            };
+            let mut decompressor = Decompressor::new(Codec::Zstd, &packed, limits)?;
+            let mut chunk = vec![0];
+            while !chunk.is_empty() {
+                decompressor.next_chunk(&mut chunk)?;
+            }
+            Ok(())
+        };
+        assert!(read(Decompressor::demand(Codec::Zstd, &packed).memory(8 << 20)).is_ok());
+        assert!(matches!(read(8 << 20), Err(Failure::OverBudget)));
+    }
+
+    #[test]
+    fn zstd_allocates_no_more_than_the_compressor_declares_at_any_level() {
+        for level in -1..=22 {
+            for size in [100, 5000, 16 << 10, 100_000, 256 << 10, 1 << 20, 1 << 30] {
+                let mut context = CCtx::create();
+                let own = compressor::zstd_parameters(level).iter().copied();
+                for parameter in own.chain([CParameter::CompressionLevel(level)]) {
+                    context.set_parameter(parameter).expect("is in range");
+                }
+                let pledged = context.set_pledged_src_size(Some(size as u64));
+                pledged.expect("is a new stream");
+                let mut output = Vec::with_capacity(100);
+                let mut output = OutBuffer::around(&mut output);
+                let started = context.compress_stream(&mut output, &mut InBuffer::around(&[0]));
+                started.expect("compresses");
+                let how = Compression {
+                    codec: Codec::Zstd,
+                    level: Some(level),
+                };
+                let (used, declared) = (context.sizeof(), Compressor::state_memory(how, size));
+                assert!(used <= declared, "{level}, {size}: {used} > {declared}");
+                assert!(declared < 13 << 20);
+            }
+        }
+    }
+
+    #[test]
+    fn lz4_frames_are_read_with_every_option_but_linked_blocks() {
+        let plain = sample(300_000);
+        let read = |info: FrameInfo, changed_from_end: Option<usize>| {
+            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+            encoder.write_all(&plain).expect("compresses");
+            let mut packed = encoder.finish().expect("compresses");
+            if let Some(back) = changed_from_end {
+                let at = packed.len() - back;
+                packed[at] ^= 1;
+            }
+            decompress(Codec::Lz4, &packed, plain.len()).is_ok_and(|read| read == plain)
+        };
+        let checked = FrameInfo::new()
+            .block_size(BlockSize::Max4MB)
+            .content_size(Some(300_000))
+            .block_checksums(true)
+            .content_checksum(true);
+        assert!(read(checked.clone(), None));
+        assert!(!read(checked.clone(), Some(1)), "content checksum");
+        assert!(!read(checked, Some(9)), "block checksum");
+        assert!(!read(FrameInfo::new().block_mode(BlockMode::Linked), None));
     }
 
     #[test]

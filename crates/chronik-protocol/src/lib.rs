@@ -25,12 +25,13 @@ mod wire;
 
 pub use assignment::decode_assignment;
 pub use batch::{
-    BatchBuilder, BatchError, BatchHeader, BatchInfo, BatchIter, BatchLimits, OpenBatch,
-    ProducerStamp, Record, RecordFacts, RecordHeader, RecordIter, RecordProblem, StoredRecord,
-    TimestampType, inspect_records, recompress, rewrite_base_offset_and_epoch, set_log_append_time,
-    set_max_timestamp, validate, without_records,
+    BatchBuilder, BatchError, BatchHeader, BatchIter, ProducerStamp, Record, RecordHeader,
+    RecordInfo, RecordIter, RecordProblem, RecordSummary, StoredRecord, TimestampType, find_record,
+    for_each_record, inspect_records, read_demand, recompress, retain,
+    rewrite_base_offset_and_epoch, rewrite_demand, set_log_append_time, set_max_timestamp,
+    validate, without_records,
 };
-pub use compression::{Codec, Compression};
+pub use compression::{Codec, CodecDemand, CodecLimits, Compression};
 pub use decoder::{DecodeError, Decoder, Limits, Trailing};
 pub use encoder::{EncodeError, Encoder};
 pub use frame::{

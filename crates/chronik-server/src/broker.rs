@@ -27,7 +27,6 @@ use crate::metadata::read_barrier::ReadBarrier;
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
-use crate::replica::validator::DecompressionBudget;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
@@ -56,8 +55,6 @@ pub(crate) struct Broker {
     pub(crate) request_budget: Budget,
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,
-    /// For batches that must be opened; part of the budget.
-    pub(crate) decompression_budget: DecompressionBudget,
     /// What consumers far behind the end of a log may take of the node.
     pub(crate) cold_reads: ColdReadThrottle,
     pub(crate) disk_space: Arc<DiskSpace>,

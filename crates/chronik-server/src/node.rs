@@ -212,7 +212,6 @@ impl Node {
             request_budget: budgets.requests,
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,
-            decompression_budget: budgets.decompression_budget,
             cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
             disk_space,
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),

@@ -55,8 +55,6 @@ const BANNED_OUTSIDE: &[(&str, &str)] = &[
     ("thread::spawn", "use chronik_io's tasks"),
     ("thread::sleep", "use chronik_io's clock"),
 ];
-/// The one file whose lock only makes callers take turns.
-const LOCK_WITHOUT_STATE: &str = "/decompression_budget.rs";
 
 const ENVIRONMENT: &[&str] = &["env::var", "env::vars", "env::set_var", "env::remove_var"];
 
@@ -283,7 +281,7 @@ impl Check<'_> {
     fn takes_locks_from_the_seam(&mut self) {
         let in_node = ["chronik-log", "chronik-raft", "chronik-server"];
         let is_in_node = in_node.contains(&self.file.crate_name().unwrap_or_default());
-        if !is_in_node || self.file.is_test() || self.file.path.ends_with(LOCK_WITHOUT_STATE) {
+        if !is_in_node || self.file.is_test() {
             return;
         }
         let code = product_code(&self.file.text);

@@ -223,7 +223,7 @@ async fn a_batch_that_opens_to_more_than_allowed_is_refused() {
     let ClientError::Batch { error, .. } = error else {
         panic!("{error}");
     };
-    assert!(matches!(error, BatchError::OverBudget { .. }));
+    assert!(matches!(error, BatchError::OverBudget));
 }
 
 #[tokio::test]

@@ -285,6 +285,7 @@ impl PartitionLog {
         let built = self.build(&plan, pace).await?;
         let upto = built.upto;
         let mut filter = Filter {
+            codecs: built.codecs,
             map: built.map,
             upto,
             aborted: built.aborted,
@@ -336,6 +337,7 @@ impl PartitionLog {
             let secret = [rng.next_u64(), rng.next_u64()];
             let mut build = Build {
                 walk: Walk::new(disk, sources.clone()),
+                codecs: self.shared.codecs.clone(),
                 map: OffsetMap::new(self.shared.upkeep().cleaner_dedupe_bytes, secret),
                 aborted,
                 knows_aborted,

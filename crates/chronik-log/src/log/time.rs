@@ -8,19 +8,18 @@ use std::ops::Range;
 use bytes::Bytes;
 use chronik_io::fs::Disk;
 use chronik_io::sync::MutexGuard;
-use chronik_protocol::{Record, RecordIter};
+use chronik_protocol::{RecordInfo, find_record, read_demand};
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::scan::SegmentScan;
 use super::{Gate, PartitionLog, State};
 use crate::batch::Header;
+use crate::codec_pool::CodecPool;
 use crate::error::{FileError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 
 /// The bit of a batch's attributes that says its timestamps are the broker's.
 const LOG_APPEND_TIME: i16 = 0x08;
-/// Bytes that the records of one batch may take when they are looked into.
-const OPEN_BYTES_MAX: usize = 64 << 20;
 /// So often a search begins anew. Then it keeps the lock to its end, so that it has one.
 const OVERTAKEN_MAX: u32 = 3;
 
@@ -127,7 +126,7 @@ impl Search<'_> {
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
         while let Some(place) = self.place(from..upto, |max| max.0 >= wanted)? {
-            let found = place.first_record(disk, wanted, &readable)?;
+            let found = place.first_record(disk, &self.log.shared.codecs, wanted, &readable)?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -187,6 +186,7 @@ impl Place {
     fn first_record(
         &self,
         disk: &dyn Disk,
+        codecs: &CodecPool,
         wanted: i64,
         readable: &Range<Offset>,
     ) -> Result<Option<Found>, FileError> {
@@ -195,7 +195,7 @@ impl Place {
         self.scan.batches(position, |_, header, batch| {
             let last = header.last_offset();
             if header.max_timestamp >= wanted && readable.contains(&last) {
-                found = record_at_or_after(header, batch, wanted, readable.start);
+                found = record_at_or_after(codecs, header, batch, wanted, readable.start);
             }
             found.is_none() && last < readable.end
         })?;
@@ -225,20 +225,19 @@ impl Place {
 
 /// The first record that a batch still has, whatever its codec, with at least this timestamp.
 ///
-/// A batch whose records cannot be read was stored as its producer compressed it. It is passed over
-/// unless it is known that all of them have the timestamp: then it is read from its beginning.
+/// A batch whose records cannot be read was stored unvalidated by an earlier release. It is skipped
+/// unless all its records are known to have the timestamp: then its first offset is returned.
 fn record_at_or_after(
+    codecs: &CodecPool,
     header: &Header,
     batch: &Bytes,
     wanted: i64,
     log_start: Offset,
 ) -> Option<Found> {
     let is_wanted =
-        |record: &Record| record.timestamp >= wanted && record.offset >= log_start.get();
-    let found = RecordIter::new(batch, OPEN_BYTES_MAX).and_then(|mut records| {
-        records
-            .find(|record| record.as_ref().ok().is_none_or(is_wanted))
-            .transpose()
+        |record: &RecordInfo| record.timestamp >= wanted && record.offset >= log_start.get();
+    let found = codecs.run_blocking(read_demand(batch), |limits| {
+        find_record(batch, limits, is_wanted)
     });
     let (offset, timestamp) = match found {
         Ok(record) => record.map(|record| (Offset::new(record.offset), record.timestamp))?,

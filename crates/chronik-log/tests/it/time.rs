@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_log::{LogConfig, LogManager, PartitionLog, TimestampType};
-use chronik_protocol::{OpenBatch, set_log_append_time, without_records};
+use chronik_protocol::{CodecLimits, retain, set_log_append_time, without_records};
 use chronik_types::{Durability, Offset, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -113,8 +113,7 @@ async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left
         set_log_append_time(&mut batch, TIME);
         placed(batch, base, 0)
     };
-    let whole = OpenBatch::new(&stamped(3, 0), 0).unwrap();
-    let without_first = whole.retain(&[false, true, true], None).unwrap();
+    let without_first = retain(&stamped(3, 0), None, CodecLimits::NONE, |r| r.offset > 3).unwrap();
     let batches = [
         without_records(&stamped(0, 0)).unwrap(),
         without_first.unwrap(),

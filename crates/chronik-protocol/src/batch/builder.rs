@@ -3,10 +3,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::header::{ATTRIBUTES_AT, CRC_AT, OVERHEAD, RECORDS_AT};
-use super::recompress::pack;
+use super::record::codec_error;
 use super::{BatchError, BatchHeader, RecordHeader, crc32c};
-use crate::Codec;
-use crate::varint;
+use crate::{Codec, compression, varint};
 
 /// What an idempotent producer puts on a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -164,7 +163,8 @@ impl BatchBuilder {
         let records: &[u8] = match self.codec {
             Codec::None => &self.records,
             codec => {
-                packed = pack(codec.into(), &self.records)?;
+                packed = compression::compress(codec.into(), &self.records)
+                    .map_err(|failure| codec_error(codec, failure))?;
                 &packed
             }
         };

@@ -41,7 +41,7 @@ pub enum BatchError {
     },
     /// A codec that does not exist.
     Codec(u8),
-    /// The count is not 1 to the limit, or not the last offset delta plus one.
+    /// The count is below 1, or not the last offset delta plus one.
     Count {
         /// Records, as claimed.
         count: i32,
@@ -71,11 +71,8 @@ pub enum BatchError {
         /// What it said.
         message: String,
     },
-    /// The compressed records are larger than the caller's budget.
-    OverBudget {
-        /// The budget in bytes.
-        budget: usize,
-    },
+    /// Decompression or compression needs more memory or output than the caller allows.
+    OverBudget,
     /// A batch was to be built without records.
     Empty,
 }
@@ -91,7 +88,7 @@ pub enum RecordProblem {
     Length(i32),
     /// The record's length leaves bytes over.
     Trailing(usize),
-    /// The offset delta is not the record's index.
+    /// The offset delta is out of order, or beyond the batch's last.
     OffsetDelta(i32),
     /// The timestamp does not fit 64 bits.
     Timestamp,
@@ -139,8 +136,8 @@ impl fmt::Display for BatchError {
             Self::Record { index, problem } => write!(f, "record {index} {problem}"),
             Self::TrailingBytes(left) => write!(f, "{left} trailing bytes after the last record"),
             Self::Compression { codec, message } => write!(f, "malformed {codec}: {message}"),
-            Self::OverBudget { budget } => {
-                write!(f, "decompressed records exceed the limit of {budget} bytes")
+            Self::OverBudget => {
+                f.write_str("the compressed records need more memory than is allowed")
             }
             Self::Empty => f.write_str("a batch must have at least one record"),
         }

@@ -17,10 +17,11 @@ pub(super) const RECORDS_AT: usize = 61;
 /// What `length` does not count: itself and the base offset.
 pub(super) const OVERHEAD: usize = 12;
 
-const LOG_APPEND_TIME: i16 = 1 << 3;
+pub(super) const CODEC_BITS: i16 = 0x07;
+pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
-const DELETE_HORIZON: i16 = 1 << 6;
+pub(super) const DELETE_HORIZON: i16 = 1 << 6;
 
 /// Who set the timestamps of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

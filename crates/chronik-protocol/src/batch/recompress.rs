@@ -1,83 +1,44 @@
-//! Recompression: a produced batch in another codec, as `compression.type` of its topic asks.
+//! Rebuilds a produced batch: in the codec that its topic requires, with sequential offsets.
 //!
-//! Keeps I14: what is opened takes at most the caller's budget. Offsets, timestamps and producer
-//! stay as they are; the greatest timestamp is the one found, as in Kafka.
+//! Timestamps and the producer stay as they are. As in Kafka, the max timestamp is that of the
+//! records, and a timestamp type or delete horizon that the producer set is cleared.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
-use super::header::{ATTRIBUTES_AT, CRC_AT, LENGTH_AT, OVERHEAD, RECORDS_AT};
-use super::record::open;
-use super::validate::walk;
-use super::{BatchError, BatchHeader, RecordFacts, TimestampType, crc32c, set_max_timestamp};
-use crate::compression::{self, Codec, Compression, Failure};
+use super::header::{CODEC_BITS, DELETE_HORIZON, LOG_APPEND_TIME};
+use super::rewrite::{Target, rewrite};
+use super::stream::{RecordHead, RecordStream};
+use super::{BatchError, BatchHeader};
+use crate::{CodecLimits, Compression};
 
-/// The bits of the attributes that say the codec.
-const CODEC_BITS: i16 = 0x07;
-
-/// Compresses records.
-pub(super) fn pack(how: Compression, records: &[u8]) -> Result<Vec<u8>, BatchError> {
-    compression::compress(how, records).map_err(|failure| BatchError::Compression {
-        codec: how.codec.name(),
-        message: match failure {
-            Failure::OverBudget => String::new(),
-            Failure::Malformed(message) => message,
-        },
-    })
-}
-
-/// The batch, which [`super::validate()`] passed, compressed in another way, with what was seen of
-/// its records. They are opened up to `budget` bytes, or it fails with
-/// [`BatchError::OverBudget`].
+/// Rebuilds a batch that [`super::inspect_records`] passed. Fails with [`BatchError::TooLarge`] as
+/// soon as the result exceeds `size_max`.
 pub fn recompress(
-    batch: &Bytes,
+    batch: &[u8],
     how: Compression,
-    budget: usize,
-) -> Result<(Bytes, RecordFacts), BatchError> {
+    size_max: usize,
+    limits: CodecLimits,
+) -> Result<Bytes, BatchError> {
     let header = BatchHeader::parse(batch)?;
-    let size = header.size();
-    let packed = batch.get(RECORDS_AT..size).ok_or(BatchError::Truncated {
-        needed: size,
-        left: batch.len(),
-    })?;
-    let opened;
-    let records = match header.codec()? {
-        Codec::None => packed,
-        codec => {
-            opened = open(codec, packed, budget)?;
-            &opened
-        }
+    let target = Target {
+        how,
+        attributes: header.attributes & !(CODEC_BITS | LOG_APPEND_TIME | DELETE_HORIZON),
+        base_timestamp: header.base_timestamp,
+        size_max,
     };
-    let facts = walk(&header, records)?;
-    let mut out = BytesMut::with_capacity(size);
-    out.put_slice(&batch[..RECORDS_AT]);
-    match how.codec {
-        Codec::None => out.put_slice(records),
-        _ => out.put_slice(&pack(how, records)?),
-    }
-    let size = out.len();
-    let length = i32::try_from(size - OVERHEAD).map_err(|_| BatchError::TooLarge {
-        size,
-        max: i32::MAX as usize,
-    })?;
-    let attributes = (header.attributes & !CODEC_BITS) | i16::from(how.codec.id());
-    out[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
-    out[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
-    match header.timestamp_type() {
-        TimestampType::CreateTime => {
-            set_max_timestamp(&mut out, TimestampType::CreateTime, facts.max_timestamp);
-        }
-        TimestampType::LogAppendTime => {
-            let crc = crc32c(&out[ATTRIBUTES_AT..]);
-            out[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
-        }
-    }
-    Ok((out.freeze(), facts))
+    let renumber = |stream: &mut RecordStream<'_>, offset_delta: i32, _: &mut BytesMut| {
+        Ok(Some(RecordHead {
+            offset_delta,
+            ..stream.begin()?
+        }))
+    };
+    rewrite(batch, &target, limits, renumber)?.ok_or(BatchError::Empty)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BatchBuilder, BatchLimits, ProducerStamp, RecordIter, validate};
+    use crate::{BatchBuilder, Codec, ProducerStamp, RecordIter, rewrite_demand, validate};
 
     fn batch(codec: Codec) -> Bytes {
         let mut builder = BatchBuilder::new(codec).producer(ProducerStamp {
@@ -85,7 +46,8 @@ mod tests {
             producer_epoch: 1,
             base_sequence: 42,
         });
-        for n in 0..200 {
+        // Several chunks, so that fields lie across their ends.
+        for n in 0..3000 {
             let value = format!("value {n} of a batch that packs well");
             let key = Some(b"k".as_slice());
             builder
@@ -104,11 +66,15 @@ mod tests {
         for from in Codec::ALL {
             for to in Codec::ALL {
                 let before = batch(from);
-                let (after, facts) = recompress(&before, to.into(), 1 << 20).expect("packs");
-                let info = validate(&after, &BatchLimits::default()).expect("is valid");
-                assert_eq!(info.header.codec(), Ok(to));
-                assert_eq!(info.header.base_sequence, 42);
-                assert_eq!(facts.max_timestamp, 1_199);
+                let demand = rewrite_demand(&before, to.into(), 200_000, 1 << 20);
+                let limits = CodecLimits {
+                    memory: demand.memory(200_000),
+                    decompressed_bytes: 200_000,
+                };
+                let after = recompress(&before, to.into(), 1 << 20, limits).expect("fits");
+                let header = validate(&after).expect("is valid");
+                assert_eq!(header.codec(), Ok(to));
+                assert_eq!((header.base_sequence, header.max_timestamp), (42, 3_999));
                 assert!(read(&before) == read(&after), "{from:?} to {to:?}");
             }
         }
@@ -121,9 +87,8 @@ mod tests {
                 codec,
                 level: Some(level),
             };
-            recompress(&batch(Codec::None), how, 0)
+            recompress(&batch(Codec::None), how, usize::MAX, CodecLimits::NONE)
                 .expect("packs")
-                .0
                 .len()
         };
         assert!(size(Codec::Gzip, 9) < size(Codec::Gzip, 1));
@@ -131,11 +96,18 @@ mod tests {
     }
 
     #[test]
-    fn what_opens_to_more_than_the_budget_is_refused() {
-        let refused = recompress(&batch(Codec::Zstd), Codec::None.into(), 1_000);
+    fn a_result_above_the_size_limit_or_the_memory_limit_is_refused() {
+        let (batch, plain) = (batch(Codec::Zstd), Codec::None.into());
+        let refused = recompress(&batch, plain, 1_000, CodecLimits::NONE);
         assert!(matches!(
             refused,
-            Err(BatchError::OverBudget { budget: 1_000 })
+            Err(BatchError::TooLarge { max: 1_000, .. })
         ));
+        let limits = CodecLimits {
+            memory: 100_000,
+            ..CodecLimits::NONE
+        };
+        let refused = recompress(&batch, plain, usize::MAX, limits);
+        assert_eq!(refused, Err(BatchError::OverBudget));
     }
 }

@@ -1,8 +1,9 @@
-//! The records of a batch: one parser for those who check and those who read.
+//! The records of a batch with their keys, values and headers, for clients and coordinators.
 //!
 //! A record is its length, attributes (unused), timestamp delta, offset delta, key, value and
 //! headers; all integers but the attributes are zigzag varints, a length of -1 is null.
-//! Keeps I14: a compressed batch is opened up to a budget, all else are slices of the input.
+//! Keeps I14: a compressed batch is decompressed up to a budget, and records are slices of the
+//! result. Absent: reading in constant memory, which `stream` does for the broker.
 
 use std::ops::Range;
 
@@ -40,17 +41,17 @@ pub struct RecordHeader {
 }
 
 /// Where the parts of a record are.
-pub(super) struct RawRecord {
-    pub(super) timestamp_delta: i64,
-    pub(super) offset_delta: i32,
-    pub(super) key: Option<Range<usize>>,
-    pub(super) value: Option<Range<usize>>,
+struct RawRecord {
+    timestamp_delta: i64,
+    offset_delta: i32,
+    key: Option<Range<usize>>,
+    value: Option<Range<usize>>,
     /// Where the next record starts.
-    pub(super) end: usize,
+    end: usize,
 }
 
 /// Reads the record at `start` and calls `header` for each of its headers.
-pub(super) fn parse_record(
+fn parse_record(
     records: &[u8],
     start: usize,
     mut header: impl FnMut(Range<usize>, Option<Range<usize>>),
@@ -173,7 +174,9 @@ impl RecordIter {
         let codec = header.codec()?;
         let records = match codec {
             Codec::None => records,
-            _ => Bytes::from(open(codec, &records, budget)?),
+            _ => compression::decompress(codec, &records, budget)
+                .map_err(|failure| codec_error(codec, failure))?
+                .into(),
         };
         Ok(Self {
             header,
@@ -232,18 +235,18 @@ impl Iterator for RecordIter {
     }
 }
 
-/// Uncompresses the records of a batch.
-pub(super) fn open(codec: Codec, records: &[u8], budget: usize) -> Result<Vec<u8>, BatchError> {
-    compression::decompress(codec, records, budget).map_err(|failure| match failure {
-        Failure::OverBudget => BatchError::OverBudget { budget },
+pub(super) fn codec_error(codec: Codec, failure: Failure) -> BatchError {
+    match failure {
+        Failure::OverBudget => BatchError::OverBudget,
         Failure::Malformed(message) => BatchError::Compression {
             codec: codec.name(),
             message,
         },
-    })
+    }
 }
 
 /// The time of a record, by the batch's type of timestamps.
+#[inline]
 pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> Result<i64, RecordProblem> {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => Ok(header.max_timestamp),

@@ -4,12 +4,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::Codec;
+use crate::{Codec, CodecLimits};
 
-const LIMITS: BatchLimits = BatchLimits {
-    size_max: 1 << 20,
-    records_max: 1_000_000,
-};
+fn inspect(batch: &[u8]) -> Result<RecordSummary, BatchError> {
+    inspect_records(batch, CodecLimits::NONE, |_| {})
+}
 
 type Plain = (
     i64,
@@ -63,7 +62,8 @@ fn mend(batch: &mut [u8]) {
 fn refusal(change: impl FnOnce(&mut Vec<u8>)) -> BatchError {
     let mut batch = sample(Codec::None);
     change(&mut batch);
-    validate(&batch, &LIMITS).expect_err("must be refused")
+    let checked = validate(&batch).and_then(|_| inspect(&batch));
+    checked.expect_err("must be refused")
 }
 
 #[test]
@@ -90,32 +90,38 @@ fn a_batch_is_these_bytes() {
 }
 
 #[test]
-fn a_good_batch_passes_and_its_records_are_seen_unless_compressed() {
+fn a_good_batch_passes_and_its_records_are_seen_with_every_codec() {
     for codec in Codec::ALL {
         let batch = sample(codec);
-        let info = validate(&batch, &LIMITS).expect("good");
-        assert_eq!((info.header.base_offset, info.header.last_offset()), (5, 7));
-        assert_eq!(
-            (info.header.base_timestamp, info.header.max_timestamp),
-            (1000, 1200)
-        );
-        assert_eq!(info.header.codec(), Ok(codec));
-        let facts = RecordFacts {
-            min_timestamp: 1000,
+        let header = validate(&batch).expect("good");
+        assert_eq!((header.base_offset, header.last_offset()), (5, 7));
+        assert_eq!((header.base_timestamp, header.max_timestamp), (1000, 1200));
+        assert_eq!(header.codec(), Ok(codec));
+        let mut seen = Vec::new();
+        let summary = inspect_records(&batch, CodecLimits::NONE, |record| {
+            seen.push((record.offset, record.timestamp, record.has_key));
+        });
+        let expected = RecordSummary {
             max_timestamp: 1200,
-            max_timestamp_offset_delta: 1,
-            first_null_key: Some(2),
-            opened_bytes: sample(Codec::None).len() - BatchHeader::SIZE,
+            has_sequential_offsets: true,
+            decompressed_bytes: sample(Codec::None).len() - BatchHeader::SIZE,
         };
-        assert_eq!(info.records, (codec == Codec::None).then_some(facts));
-        assert_eq!(inspect_records(&batch, 1000), Ok(facts));
-        if codec != Codec::None {
-            assert_eq!(
-                inspect_records(&batch, 100),
-                Err(BatchError::OverBudget { budget: 100 })
-            );
-        }
+        assert_eq!(summary, Ok(expected));
+        assert_eq!(seen, [(5, 1000, true), (6, 1200, true), (7, 1100, false)]);
+        let found = find_record(&batch, CodecLimits::NONE, |record| record.timestamp > 1000);
+        assert_eq!(found.expect("good").map(|record| record.index), Some(1));
     }
+}
+
+#[test]
+fn wrong_offset_deltas_are_found_and_renumbered() {
+    let mut batch = sample(Codec::None);
+    // The offset delta of the first record.
+    batch[64] = 2;
+    mend(&mut batch);
+    assert!(!inspect(&batch).expect("good").has_sequential_offsets);
+    let repaired = recompress(&batch, Codec::None.into(), 1000, CodecLimits::NONE);
+    assert_eq!(repaired.expect("fits"), sample(Codec::None));
 }
 
 #[test]
@@ -149,17 +155,11 @@ fn what_is_not_exactly_one_batch_is_told_apart() {
         BatchError::Length(-1)
     );
     assert_eq!(refusal(|batch| batch[8..12].fill(0)), BatchError::Length(0));
-    let small = BatchLimits {
-        size_max: size - 1,
-        ..LIMITS
-    };
-    assert_eq!(
-        validate(&sample(Codec::None), &small),
-        Err(BatchError::TooLarge {
-            size,
-            max: size - 1
-        })
-    );
+    let good = sample(Codec::None);
+    for cut in [1, 12, 61, size - 1] {
+        let header = validate(&[&good[..], &good[..cut]].concat());
+        assert_eq!(header.map(|header| header.size()), Ok(size), "{cut}");
+    }
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn every_byte_that_the_crc_covers_is_covered() {
         let mut batch = good.clone();
         batch[at] ^= 0x10;
         assert!(
-            matches!(validate(&batch, &LIMITS), Err(BatchError::Crc { .. })),
+            matches!(validate(&batch), Err(BatchError::Crc { .. })),
             "byte {at}"
         );
         let header = BatchHeader::parse(&batch).expect("the length is good");
@@ -210,14 +210,6 @@ fn attributes_counts_and_sequences_are_checked() {
             last_offset_delta: 2
         }
     );
-    let few = BatchLimits {
-        records_max: 2,
-        ..LIMITS
-    };
-    assert!(matches!(
-        validate(&sample(Codec::None), &few),
-        Err(BatchError::Count { .. })
-    ));
     assert_eq!(
         refusal(|batch| {
             batch[43..51].fill(0);
@@ -235,14 +227,14 @@ fn an_lz4_frame_that_java_cannot_read_is_refused() {
     let mut builder = BatchBuilder::new(Codec::Lz4);
     builder.push(0, None, Some(b"value"), &[]).expect("fits");
     let good = builder.build().expect("has a record");
-    assert!(validate(&good, &LIMITS).is_ok());
+    assert!(inspect(&good).is_ok());
     // Byte 4 of the frame: version in two bits, then whether blocks are independent.
     for (at, bits) in [(4, 0b0010_0000), (4, 0b1000_0000), (0, 1)] {
         let mut bad = good.to_vec();
         bad[header::RECORDS_AT + at] ^= bits;
         let crc = crc32c(&bad[header::ATTRIBUTES_AT..]);
         bad[header::CRC_AT..header::ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
-        let refused = validate(&bad, &LIMITS);
+        let refused = inspect(&bad);
         let is_lz4 = matches!(&refused, Err(BatchError::Compression { codec: "lz4", .. }));
         assert!(is_lz4, "{at} {bits}: {refused:?}");
     }
@@ -258,7 +250,6 @@ fn a_malformed_record_is_named() {
         })
     };
     let record = |index, problem| BatchError::Record { index, problem };
-    assert_eq!(changed(64, 2), record(0, RecordProblem::OffsetDelta(1)));
     assert_eq!(changed(65, 3), record(0, RecordProblem::Length(-2)));
     assert_eq!(changed(65, 0x40), record(0, RecordProblem::Truncated));
     assert_eq!(changed(61, 1), record(0, RecordProblem::Length(-1)));
@@ -284,9 +275,7 @@ fn a_malformed_record_is_named() {
 fn a_leader_rewrites_the_position_without_and_the_time_with_the_crc() {
     let mut batch = sample(Codec::Lz4);
     rewrite_base_offset_and_epoch(&mut batch, 1 << 40, 77);
-    let header = validate(&batch, &LIMITS)
-        .expect("the crc still fits")
-        .header;
+    let header = validate(&batch).expect("the crc still fits");
     assert_eq!(
         (header.base_offset, header.partition_leader_epoch),
         (1 << 40, 77)
@@ -294,9 +283,7 @@ fn a_leader_rewrites_the_position_without_and_the_time_with_the_crc() {
     assert_eq!(header.next_offset(), (1 << 40) + 3);
 
     set_log_append_time(&mut batch, 5555);
-    let header = validate(&batch, &LIMITS)
-        .expect("the crc fits again")
-        .header;
+    let header = validate(&batch).expect("the crc fits again");
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
     let records = RecordIter::new(&Bytes::from(batch.clone()), 1000).expect("opens");
     assert!(
@@ -305,7 +292,7 @@ fn a_leader_rewrites_the_position_without_and_the_time_with_the_crc() {
             .all(|record| record.timestamp == 5555)
     );
     assert_eq!(
-        inspect_records(&batch, 1000).map(|facts| facts.max_timestamp),
+        inspect(&batch).map(|summary| summary.max_timestamp),
         Ok(5555)
     );
 
@@ -320,7 +307,7 @@ fn markers_and_transactions_are_flagged() {
         BatchBuilder::new(Codec::None).control().transactional(),
         &[(1, Some(vec![0, 0, 0, 0]), Some(vec![0; 6]), vec![])],
     );
-    let header = validate(&batch, &LIMITS).expect("good").header;
+    let header = validate(&batch).expect("good");
     assert!(header.is_control() && header.is_transactional() && !header.has_producer());
     assert_eq!(header.delete_horizon(), None);
     assert_eq!(
@@ -352,17 +339,26 @@ fn batches_in_a_row_are_found_up_to_the_one_that_is_cut_off() {
 }
 
 #[test]
-fn a_bomb_ends_at_its_budget() {
+fn a_bomb_is_validated_in_little_memory_and_ends_at_a_limit_on_its_size() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let batch = build(
             BatchBuilder::new(codec),
             &[(0, None, Some(vec![0; 20 << 20]), vec![])],
         );
         assert!(batch.len() < 1 << 20, "{codec:?}: {}", batch.len());
-        assert!(validate(&batch, &LIMITS).is_ok());
-        let budget = 1 << 20;
-        let opened = RecordIter::new(&batch, budget).map(|_| ());
-        assert_eq!(opened, Err(BatchError::OverBudget { budget }), "{codec:?}");
+        let memory = read_demand(&batch).memory(usize::MAX);
+        assert!(memory < 3 << 20, "{codec:?}: {memory}");
+        let within = |decompressed_bytes| {
+            let limits = CodecLimits {
+                memory,
+                decompressed_bytes,
+            };
+            inspect_records(&batch, limits, |_| {}).map(drop)
+        };
+        assert_eq!(within(usize::MAX), Ok(()), "{codec:?}");
+        assert_eq!(within(1 << 20), Err(BatchError::OverBudget), "{codec:?}");
+        let opened = RecordIter::new(&batch, 1 << 20).map(drop);
+        assert_eq!(opened, Err(BatchError::OverBudget), "{codec:?}");
     }
 }
 
@@ -388,10 +384,10 @@ proptest! {
     ) {
         for codec in Codec::ALL {
             let batch = build(BatchBuilder::new(codec).base_offset(base_offset), &records);
-            let info = validate(&batch, &LIMITS).expect("good");
-            prop_assert_eq!(info.header.size(), batch.len());
-            let facts = inspect_records(&batch, 1 << 20).expect("good");
-            prop_assert_eq!(facts.max_timestamp, info.header.max_timestamp);
+            let header = validate(&batch).expect("good");
+            prop_assert_eq!(header.size(), batch.len());
+            let summary = inspect(&batch).expect("good");
+            prop_assert_eq!(summary.max_timestamp, header.max_timestamp);
             let read: Vec<Record> = RecordIter::new(&batch, 1 << 20)
                 .expect("opens")
                 .map(|record| record.expect("good"))
@@ -420,8 +416,8 @@ proptest! {
         let at = 21 + at % (batch.len() - 21);
         batch[at] = value;
         mend(&mut batch);
-        let _ = validate(&batch, &LIMITS);
-        let _ = inspect_records(&batch, 10_000);
+        let _ = validate(&batch);
+        let _ = inspect(&batch);
         if let Ok(records) = RecordIter::new(&Bytes::from(batch), 10_000) {
             let _ = records.count();
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chronik_protocol::{
-    BatchBuilder, BatchIter, BatchLimits, Codec, Limits, RecordIter, decode_request_header,
+    BatchBuilder, BatchIter, Codec, CodecLimits, Limits, RecordIter, decode_request_header,
     inspect_records, validate,
 };
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ proptest! {
             let length = u32::try_from(bytes.len() - 12).expect("short");
             bytes[8..12].copy_from_slice(&length.to_be_bytes());
         }
-        let _ = validate(&bytes, &BatchLimits::default());
+        let _ = validate(&bytes);
         let _ = BatchIter::new(&bytes).count();
         let bytes = Bytes::from(bytes);
         if let Ok(records) = RecordIter::new(&bytes, 10_000) {
@@ -163,10 +163,14 @@ fn mutated_batches_panic_no_reader_and_open_to_no_more_than_their_budget() {
         for _ in 0..3_000 {
             let changed = Bytes::from(mutate(&mut random, &batch, &batch));
             let budget = BUDGETS[random.below(2)];
-            let _ = validate(&changed, &BatchLimits::default());
+            let _ = validate(&changed);
             let _ = BatchIter::new(&changed).count();
-            if let Ok(facts) = inspect_records(&changed, budget) {
-                assert!(facts.max_timestamp_offset_delta >= 0);
+            let limits = CodecLimits {
+                memory: 1 << 20,
+                decompressed_bytes: budget,
+            };
+            if let Ok(summary) = inspect_records(&changed, limits, |_| {}) {
+                assert!(summary.decompressed_bytes <= budget.max(changed.len()));
                 opened += 1;
             }
             if let Ok(records) = RecordIter::new(&changed, budget) {

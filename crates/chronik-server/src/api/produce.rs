@@ -45,7 +45,7 @@ impl Handler for Produce {
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let mut writer = Writer {
             context: &context,
-            allowance: Allowance::new(context.body_bytes),
+            allowance: Allowance::new(context.node.env.clock.now()),
             acks,
             is_transactional: request.transactional_id.is_some(),
             hints: BTreeSet::new(),
@@ -54,12 +54,14 @@ impl Handler for Produce {
             is_current: true,
         };
         let mut response = ProduceResponse {
-            responses: writer.topics(&request.topic_data),
+            responses: writer.topics(&request.topic_data).await,
             ..ProduceResponse::default()
         };
         if !writer.refused.is_empty() {
             writer.is_current = context.node.wait_for_read_barrier().await;
-            writer.try_again(&request.topic_data, &mut response.responses);
+            writer
+                .try_again(&request.topic_data, &mut response.responses)
+                .await;
         }
         let Writer {
             mut hints, waiting, ..
@@ -182,24 +184,30 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn topics(&mut self, topics: &[TopicProduceData]) -> Vec<TopicProduceResponse> {
+    async fn topics(&mut self, topics: &[TopicProduceData]) -> Vec<TopicProduceResponse> {
         let image = self.context.node.image();
         let mut responses = Vec::with_capacity(topics.len());
         for (index, topic) in topics.iter().enumerate() {
             let id = self.topic_id(&image, topic);
+            let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
+            for number in 0..topic.partition_data.len() {
+                partition_responses.push(self.partition(&image, id, (index, number), topic).await);
+            }
             responses.push(TopicProduceResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
-                partition_responses: (0..topic.partition_data.len())
-                    .map(|number| self.partition(&image, id, (index, number), topic))
-                    .collect(),
+                partition_responses,
             });
         }
         responses
     }
 
     /// Answers anew what was refused, by what this node knows now.
-    fn try_again(&mut self, topics: &[TopicProduceData], responses: &mut [TopicProduceResponse]) {
+    async fn try_again(
+        &mut self,
+        topics: &[TopicProduceData],
+        responses: &mut [TopicProduceResponse],
+    ) {
         let image = self.context.node.image();
         // They belong to what was refused.
         self.hints.clear();
@@ -207,7 +215,7 @@ impl Writer<'_> {
             let topic = &topics[index];
             let id = self.topic_id(&image, topic);
             responses[index].partition_responses[number] =
-                self.partition(&image, id, (index, number), topic);
+                self.partition(&image, id, (index, number), topic).await;
         }
     }
 
@@ -239,7 +247,7 @@ impl Writer<'_> {
         self.context.client_id.as_deref() == Some("__admin_client")
     }
 
-    fn partition(
+    async fn partition(
         &mut self,
         image: &MetadataImage,
         id: Result<TopicId, ErrorCode>,
@@ -257,7 +265,7 @@ impl Writer<'_> {
             Ok(id) if self.acks.is_none() => {
                 failed(data.index, illegal_acks(image, id, data.index), None)
             }
-            Ok(id) => self.append(id, place, data, sequenced),
+            Ok(id) => self.append(id, place, data, sequenced).await,
         };
         if let Some(batch) = sequenced
             && let Some(code) = ErrorCode::from_code(response.error_code)
@@ -271,7 +279,7 @@ impl Writer<'_> {
         response
     }
 
-    fn append(
+    async fn append(
         &mut self,
         topic: TopicId,
         (topic_index, partition_index): (usize, usize),
@@ -281,7 +289,7 @@ impl Writer<'_> {
         let number = PartitionId::new(data.index);
         let done = append(
             &self.context.node,
-            &self.allowance,
+            &mut self.allowance,
             AppendRequest {
                 topic,
                 partition: number,
@@ -291,7 +299,7 @@ impl Writer<'_> {
             },
             sequenced,
         );
-        match done {
+        match done.await {
             Ok(append) => {
                 if let Some(committed) = append.committed {
                     self.waiting.push(Waiting {
@@ -345,7 +353,7 @@ fn record_errors(rejected: &Rejected) -> Vec<BatchIndexAndErrorMessage> {
     errors
         .map(|error| BatchIndexAndErrorMessage {
             batch_index: error.index,
-            batch_index_error_message: Some(error.why.as_str().into()),
+            batch_index_error_message: Some(error.message.as_str().into()),
         })
         .collect()
 }
@@ -391,25 +399,26 @@ fn endpoints(context: &Context, hints: &BTreeSet<NodeId>) -> Vec<NodeEndpoint> {
         .collect()
 }
 
-/// Validates a batch and appends it; the result may still wait for its acks. Decompression is
-/// charged to the request's `allowance`.
-fn append(
+/// Validates a batch and appends it; the result may still wait for its acks.
+async fn append(
     node: &Broker,
-    allowance: &Allowance,
+    allowance: &mut Allowance,
     request: AppendRequest,
     sequenced: Option<SequencedBatch>,
 ) -> Result<Append, Rejected> {
     let partition = node.partition(request.topic, request.partition)?;
     let rules = partition.rules();
-    let now = node.env.clock.wall();
+    let logs = node.replicas.logs();
     let validator = BatchValidator {
         rules: &rules,
-        budget: &node.decompression_budget,
+        codecs: logs.codec_pool(),
         allowance,
         partition: partition.name(),
-        now: now.as_millis(),
+        now: node.env.clock.wall().as_millis(),
     };
-    let batch = validator.check(&request)?;
+    let batch = validator.check(&request).await?;
+    let has_grown = batch.len() > request.records.len();
+    let now = node.env.clock.wall();
     if !node.disk_space.admits(now.as_millis(), batch.len()) {
         return Err(Rejected::DiskReserve);
     }
@@ -437,5 +446,9 @@ fn append(
             (error, _) => Rejected::Produce(error),
         })?;
     node.metrics.produced(append.appended.bytes);
+    if has_grown {
+        // The request's own size does not bound what its rebuilt batches queue for the journal.
+        logs.wait_for_journal_space().await;
+    }
     Ok(append)
 }

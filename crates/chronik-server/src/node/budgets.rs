@@ -1,6 +1,5 @@
 //! How a node's memory for clients is shared out.
 
-use crate::replica::validator::DecompressionBudget;
 use crate::resources::memory_budget::Budget;
 use crate::settings::NodeConfig;
 
@@ -10,13 +9,13 @@ pub(super) struct Budgets {
     pub(super) replies: Budget,
     /// Large enough, by default, for 5,000 connections and what they leave unread.
     pub(super) connections: Budget,
-    /// For opening batches.
-    pub(super) decompression_budget: DecompressionBudget,
+    /// For decompression and compression.
+    pub(super) codec_bytes: usize,
     /// As much again as all of these: what groups have committed stays.
     pub(super) groups: usize,
 }
 
-/// Of sixteen parts requests have six, the opening of batches two, replies five, connections three.
+/// Of sixteen parts requests have six, codecs two, replies five, connections three.
 pub(super) fn budgets(config: &NodeConfig) -> Budgets {
     let total = config.memory_budget();
     let part = total / 16;
@@ -24,7 +23,7 @@ pub(super) fn budgets(config: &NodeConfig) -> Budgets {
         requests: Budget::new(part * 6),
         replies: Budget::new(part * 5),
         connections: Budget::new((part * 3).max(1 << 20)),
-        decompression_budget: DecompressionBudget::new(part * 2),
+        codec_bytes: part * 2,
         groups: total,
     }
 }

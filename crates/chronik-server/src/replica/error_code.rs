@@ -112,7 +112,9 @@ impl From<&Rejected> for Failure {
                 ErrorCode::TransactionalIdAuthorizationFailed,
                 "transactions are not supported yet",
             ),
-            Rejected::KeyMissing(errors) => Self::with(ErrorCode::InvalidRecord, blamed(errors)),
+            Rejected::KeyMissing { listed, total } => {
+                Self::with(ErrorCode::InvalidRecord, summarize(listed, *total))
+            }
             Rejected::Timestamp(_) => Self::with(
                 ErrorCode::InvalidTimestamp,
                 "One or more records have been rejected due to invalid timestamp",
@@ -125,28 +127,26 @@ impl From<&Rejected> for Failure {
                 *code,
                 "an earlier batch of this producer was refused and must be retried first",
             ),
-            // Retriable for every client: the batches before it are done then.
-            Rejected::DecompressionLimitExceeded => Self::with(
+            Rejected::CodecPoolBusy => Self::with(
                 ErrorCode::RequestTimedOut,
-                "the other batches of this request used up its decompression limit",
+                "other batches are using the memory for decompression",
             ),
         }
     }
 }
 
 /// How Kafka sums up what is wrong with the records of a batch.
-fn blamed(errors: &[RecordError]) -> String {
+fn summarize(errors: &[RecordError], total: usize) -> String {
     let first: Vec<String> = errors
         .iter()
         .take(3)
-        .map(|RecordError { index, why }| {
-            format!("RecordError(batchIndex={index}, message='{why}')")
+        .map(|RecordError { index, message }| {
+            format!("RecordError(batchIndex={index}, message='{message}')")
         })
         .collect();
     format!(
-        "One or more records have been rejected due to {} record errors in total, and only \
+        "One or more records have been rejected due to {total} record errors in total, and only \
          showing the first three errors at most: [{}]",
-        errors.len(),
         first.join(", ")
     )
 }
@@ -161,13 +161,14 @@ fn of_batch(error: &BatchError) -> ErrorCode {
         | BatchError::BaseSequence { .. }
         | BatchError::Record { .. }
         | BatchError::TrailingBytes(_)
+        // The CRC fits, so a retry, which CORRUPT_MESSAGE would cause, cannot help.
+        | BatchError::Codec(_)
+        | BatchError::Compression { .. }
         | BatchError::Empty => ErrorCode::InvalidRecord,
-        BatchError::TooLarge { .. } | BatchError::OverBudget { .. } => ErrorCode::MessageTooLarge,
+        BatchError::TooLarge { .. } | BatchError::OverBudget => ErrorCode::MessageTooLarge,
         BatchError::UnknownMagic(_)
         | BatchError::Length(_)
-        | BatchError::Crc { .. }
-        | BatchError::Codec(_)
-        | BatchError::Compression { .. } => ErrorCode::CorruptMessage,
+        | BatchError::Crc { .. } => ErrorCode::CorruptMessage,
     }
 }
 
@@ -267,13 +268,17 @@ mod tests {
             Rejected::Control,
             Rejected::Transactional,
             Rejected::LargerThanSegment { size: 2, max: 1 },
-            Rejected::KeyMissing(vec![RecordError {
-                index: 3,
-                why: "no key".into(),
-            }]),
+            Rejected::KeyMissing {
+                listed: vec![RecordError {
+                    index: 3,
+                    message: "no key".into(),
+                }],
+                total: 1,
+            },
             Rejected::Timestamp(Vec::new()),
             Rejected::DiskReserve,
-            Rejected::DecompressionLimitExceeded,
+            Rejected::EarlierBatchRefused(ErrorCode::NotEnoughReplicas),
+            Rejected::CodecPoolBusy,
         ];
         let mut table = String::new();
         for rejected in &rejections {
@@ -304,7 +309,8 @@ mod tests {
             INVALID_RECORD One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=3, message='no key')]
             INVALID_TIMESTAMP One or more records have been rejected due to invalid timestamp
             KAFKA_STORAGE_ERROR disk full: free space is below the reserve
-            REQUEST_TIMED_OUT the other batches of this request used up its decompression limit
+            NOT_ENOUGH_REPLICAS an earlier batch of this producer was refused and must be retried first
+            REQUEST_TIMED_OUT other batches are using the memory for decompression
         "#]]
         .assert_eq(&table);
     }

@@ -1,27 +1,33 @@
-//! Validates a produced batch before it is appended.
+//! Validates and repairs a produced batch before it is appended, as Kafka's `LogValidator` does.
 //!
-//! Header, CRC, counts and timestamps are always checked, and uncompressed records are checked in
-//! the same pass. A compressed batch is decompressed only if the topic's configuration depends on
-//! its records or names another codec, or if its max timestamp is missing.
-//! Keeps I14: nothing is allocated by a size that a batch claims.
+//! Every record of every batch is read, whatever its codec. A wrong max timestamp or timestamp type
+//! is corrected in the header; wrong offset deltas, or a codec other than the topic's, make the
+//! batch be rebuilt. Keeps I14: codecs run on a stream, within the node's `CodecPool`.
+//! Absent: `LogAppendTime` and the producer's sequence, which the log handles under its lock.
 
 mod allowance;
-mod decompression_budget;
 mod record_errors;
 
 use bytes::Bytes;
+use chronik_io::task;
+use chronik_log::{CodecPool, CodecPoolBusy};
 use chronik_protocol::{
-    BatchError, BatchInfo, BatchLimits, Codec, Compression, RecordFacts, TimestampType,
-    inspect_records, recompress, set_max_timestamp, validate,
+    BatchError, BatchHeader, Codec, CodecDemand, CodecLimits, Compression, RecordSummary,
+    TimestampType, inspect_records, read_demand, recompress, rewrite_demand, set_max_timestamp,
+    validate,
 };
 use chronik_replication::Acks;
 use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 pub(crate) use allowance::Allowance;
-pub(crate) use decompression_budget::DecompressionBudget;
+use record_errors::RecordChecker;
+pub(crate) use record_errors::RecordError;
 
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
 use crate::settings::topic::ProduceConfig;
+
+/// The records of a larger uncompressed batch are checked on a blocking thread.
+const INLINE_UNCOMPRESSED_BYTES: usize = 2 << 20;
 
 /// A batch on its way into the log.
 pub(crate) struct AppendRequest {
@@ -60,31 +66,25 @@ pub(crate) enum Rejected {
     /// A transactional batch, which nothing can commit yet.
     Transactional,
     /// Records without a key for a compacted topic.
-    KeyMissing(Vec<RecordError>),
-    /// Too old or too far in the future.
+    KeyMissing {
+        listed: Vec<RecordError>,
+        total: usize,
+    },
+    /// A timestamp that is too old, too far in the future, or of the wrong type.
     Timestamp(Vec<RecordError>),
     /// The disk's reserve is used up.
     DiskReserve,
     /// An earlier batch of its producer was refused with this error and has not been retried.
     EarlierBatchRefused(ErrorCode),
-    /// It must be opened, and its request's other batches took all that may be opened for one.
-    DecompressionLimitExceeded,
-}
-
-/// What is wrong with one record of a batch.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct RecordError {
-    /// Its place in the batch, from 0.
-    pub(crate) index: i32,
-    /// For people.
-    pub(crate) why: String,
+    /// Other batches kept the memory that it needs for decompression or compression.
+    CodecPoolBusy,
 }
 
 impl Rejected {
-    /// The records that are to blame, as far as they are known.
+    /// The first records that broke a rule.
     pub(crate) fn record_errors(&self) -> &[RecordError] {
         match self {
-            Self::KeyMissing(errors) | Self::Timestamp(errors) => errors,
+            Self::KeyMissing { listed, .. } | Self::Timestamp(listed) => listed,
             Self::Produce(_)
             | Self::Empty
             | Self::Batch(_)
@@ -96,7 +96,7 @@ impl Rejected {
             | Self::Transactional
             | Self::DiskReserve
             | Self::EarlierBatchRefused(_)
-            | Self::DecompressionLimitExceeded => &[],
+            | Self::CodecPoolBusy => &[],
         }
     }
 
@@ -115,11 +115,11 @@ impl From<PartitionError> for Rejected {
     }
 }
 
-/// Validates the batches of one partition, as Kafka's `LogValidator` does.
+/// Validates one batch.
 pub(crate) struct BatchValidator<'a> {
     pub(crate) rules: &'a ProduceConfig,
-    pub(crate) budget: &'a DecompressionBudget,
-    pub(crate) allowance: &'a Allowance,
+    pub(crate) codecs: &'a CodecPool,
+    pub(crate) allowance: &'a mut Allowance,
     pub(crate) partition: PartitionName<'a>,
     /// Milliseconds since 1970.
     pub(crate) now: i64,
@@ -127,88 +127,91 @@ pub(crate) struct BatchValidator<'a> {
 
 impl BatchValidator<'_> {
     /// Validates a batch against its topic's configuration and returns the bytes to store.
-    pub(crate) fn check(&self, request: &AppendRequest) -> Result<Bytes, Rejected> {
+    pub(crate) async fn check(mut self, request: &AppendRequest) -> Result<Bytes, Rejected> {
         let rules = self.rules;
         check_size(request.records.len(), rules)?;
-        let info = validate(&request.records, &BatchLimits::default()).map_err(Rejected::Batch)?;
-        check_header(request, &info)?;
-        let (batch, facts) = self.decompress(request, &info)?;
-        let blame = || record_errors::find(&request.records, &info, facts, self);
-        // A batch that is wrong in both ways is refused for its timestamps.
-        if !rules.log_append_time {
-            let newest = facts.map_or(info.header.max_timestamp, |facts| facts.max_timestamp);
-            let oldest = facts.map_or(info.header.base_timestamp, |facts| facts.min_timestamp);
-            let is_out = |found| found >= 0 && !rules.timestamps.contains(found, self.now);
-            if is_out(newest) || is_out(oldest) {
-                return Err(Rejected::Timestamp(blame()));
-            }
+        let header = validate(&request.records).map_err(Rejected::Batch)?;
+        let codec = header.codec().map_err(Rejected::Batch)?;
+        check_header(request, &header)?;
+        let batch = request.records.slice(..header.size());
+        let summary = self.check_records(&batch, &header).await?;
+        let how = rules.compression.unwrap_or_else(|| codec.into());
+        if how.codec != codec || !summary.has_sequential_offsets {
+            return self.rebuild(batch, how, summary).await;
         }
-        if let Some(facts) = facts
-            && rules.keys_required
-            && facts.first_null_key.is_some()
-        {
-            return Err(Rejected::KeyMissing(blame()));
+        // Retention, compaction and lookup by time trust the header. sarama before 1.45.1 leaves
+        // its max timestamp at -1.
+        let is_correct = header.max_timestamp == summary.max_timestamp
+            && header.timestamp_type() == TimestampType::CreateTime;
+        if is_correct || rules.log_append_time {
+            return Ok(batch);
         }
-        // It may have grown.
-        check_size(batch.len(), rules)?;
-        Ok(batch)
+        let mut corrected = batch.to_vec();
+        set_max_timestamp(
+            &mut corrected,
+            TimestampType::CreateTime,
+            summary.max_timestamp,
+        );
+        Ok(corrected.into())
     }
 
-    /// The batch in its topic's codec, and what was seen of its records where they were looked at.
-    fn decompress(
-        &self,
-        request: &AppendRequest,
-        info: &BatchInfo,
-    ) -> Result<(Bytes, Option<RecordFacts>), Rejected> {
-        let records = &request.records;
-        let other = |how: &Compression| info.header.codec() != Ok(how.codec);
-        if let Some(how) = self.rules.compression.filter(other) {
-            let packed = self.within(|budget| {
-                let (batch, facts) = recompress(records, how, budget)?;
-                Ok((facts, batch))
-            });
-            return packed.map(|(facts, batch)| (batch, Some(facts)));
-        }
-        // sarama before 1.45.1 leaves the max timestamp at -1.
-        let lacks_max_timestamp = info.header.max_timestamp < info.header.base_timestamp;
-        let must_decompress =
-            self.rules.keys_required || self.rules.limits_timestamps() || lacks_max_timestamp;
-        let facts = match info.records {
-            None if must_decompress => {
-                let seen = self.within(|budget| Ok((inspect_records(records, budget)?, ())))?;
-                Some(seen.0)
-            }
-            seen => seen,
+    async fn check_records(
+        &mut self,
+        batch: &Bytes,
+        header: &BatchHeader,
+    ) -> Result<RecordSummary, Rejected> {
+        let checker = RecordChecker::new(self.rules, header, self.now, self.allowance.errors);
+        let records = batch.clone();
+        let job = move |limits: CodecLimits| {
+            let mut checker = checker.clone();
+            let summary = inspect_records(&records, limits, |record| checker.check(record))?;
+            Ok((summary, checker))
         };
-        // Retention, compaction and lookup by time trust the header, so correct it as Kafka does.
-        let batch = match facts {
-            Some(facts) if facts.max_timestamp != info.header.max_timestamp => {
-                let mut corrected = records.to_vec();
-                set_max_timestamp(
-                    &mut corrected,
-                    TimestampType::CreateTime,
-                    facts.max_timestamp,
-                );
-                corrected.into()
+        let checked = if header.codec() != Ok(Codec::None) {
+            let demand = read_demand(batch);
+            match self.codecs.try_inline(demand, &job) {
+                Some(checked) => {
+                    let summary = checked.as_ref().map(|(summary, _)| summary);
+                    let bytes = summary.map_or(usize::MAX, |summary| summary.decompressed_bytes);
+                    self.allowance.spend_inline(bytes).await;
+                    checked
+                }
+                None => self.run(demand, job).await?,
             }
-            _ => records.clone(),
+        } else if batch.len() > INLINE_UNCOMPRESSED_BYTES {
+            task::blocking(move || job(CodecLimits::NONE)).await
+        } else {
+            job(CodecLimits::NONE)
         };
-        Ok((batch, facts))
+        let (summary, checker) = checked.map_err(Rejected::Batch)?;
+        checker.finish(self.partition).inspect_err(|rejected| {
+            self.allowance.errors -= rejected.record_errors().len();
+        })?;
+        Ok(summary)
     }
 
-    /// Opens a batch in the node's room, at its request's expense: a failure costs all that it
-    /// was allowed.
-    fn within<T>(
+    async fn rebuild(
         &self,
-        open: impl Fn(usize) -> Result<(RecordFacts, T), BatchError>,
-    ) -> Result<(RecordFacts, T), Rejected> {
-        if !self.allowance.may_open() {
-            return Err(Rejected::DecompressionLimitExceeded);
-        }
-        let open = |budget| open(budget).inspect_err(|_| self.allowance.opened(budget));
-        let (facts, made) = self.budget.with(open).map_err(Rejected::Batch)?;
-        self.allowance.opened(facts.opened_bytes);
-        Ok((facts, made))
+        batch: Bytes,
+        how: Compression,
+        summary: RecordSummary,
+    ) -> Result<Bytes, Rejected> {
+        let size_max = self.rules.max_message_bytes;
+        let demand = rewrite_demand(&batch, how, summary.decompressed_bytes, size_max);
+        let job = move |limits| recompress(&batch, how, size_max, limits);
+        let rebuilt = self.run(demand, job).await?.map_err(Rejected::Batch)?;
+        check_size(rebuilt.len(), self.rules)?;
+        Ok(rebuilt)
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        demand: CodecDemand,
+        job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
+    ) -> Result<Result<T, BatchError>, Rejected> {
+        // Boxed, so that the state of a request that never gets here stays small.
+        let ran = Box::pin(self.codecs.run(demand, self.allowance.deadline, job)).await;
+        ran.map_err(|CodecPoolBusy| Rejected::CodecPoolBusy)
     }
 }
 
@@ -227,17 +230,17 @@ fn check_size(size: usize, rules: &ProduceConfig) -> Result<(), Rejected> {
     Ok(())
 }
 
-fn check_header(request: &AppendRequest, info: &BatchInfo) -> Result<(), Rejected> {
-    if info.header.base_offset != 0 {
-        return Err(Rejected::BaseOffset(info.header.base_offset));
+fn check_header(request: &AppendRequest, header: &BatchHeader) -> Result<(), Rejected> {
+    if header.base_offset != 0 {
+        return Err(Rejected::BaseOffset(header.base_offset));
     }
-    if info.header.is_control() {
+    if header.is_control() {
         return Err(Rejected::Control);
     }
-    if info.header.is_transactional() {
+    if header.is_transactional() {
         return Err(Rejected::Transactional);
     }
-    if info.header.codec() == Ok(Codec::Zstd) && request.version < 7 {
+    if header.codec() == Ok(Codec::Zstd) && request.version < 7 {
         return Err(Rejected::ZstdTooEarly);
     }
     Ok(())

@@ -30,14 +30,6 @@ pub(crate) struct ProduceConfig {
     pub(crate) compression: Option<Compression>,
 }
 
-impl ProduceConfig {
-    /// Whether timestamps inside a compressed batch matter. The header's own are always checked;
-    /// what is inside is looked at only where an operator has set a limit.
-    pub(crate) fn limits_timestamps(&self) -> bool {
-        !self.log_append_time && self.timestamps.before_ms != i64::MAX
-    }
-}
-
 /// How far a timestamp may be from the broker's clock, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TimestampBounds {

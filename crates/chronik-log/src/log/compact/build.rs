@@ -1,17 +1,18 @@
 //! The first reading of a pass: the last offset of every key in the dirty part.
 
-use chronik_protocol::OpenBatch;
+use chronik_protocol::{StoredRecord, for_each_record, read_demand};
 use chronik_types::Offset;
 
-use super::filter::OPEN_BYTES_MAX;
 use super::offset_map::OffsetMap;
 use super::source::{CleanError, Met, Walk};
 use super::transactions::Aborted;
+use crate::codec_pool::CodecPool;
 
 /// Reads the dirty segments into the map.
 #[derive(Debug)]
 pub(super) struct Build {
     pub(super) walk: Walk,
+    pub(super) codecs: CodecPool,
     pub(super) map: OffsetMap,
     pub(super) aborted: Aborted,
     /// Whether `aborted` is what the whole log says.
@@ -52,7 +53,7 @@ impl Build {
             let counts = !met.header.is_control()
                 && met.header.next_offset() > self.first
                 && !self.aborted.contains(&met.header);
-            if counts && !self.put(&met)? {
+            if counts && !self.put(&met) {
                 return Ok(Step::Done);
             }
             self.upto = self.upto.max(met.header.next_offset());
@@ -61,25 +62,25 @@ impl Build {
     }
 
     /// False once the map is full.
-    fn put(&mut self, met: &Met) -> Result<bool, CleanError> {
-        // One that cannot be opened was stored unopened and stays as it is: see the filter.
-        let Ok(open) = OpenBatch::new(&met.batch, OPEN_BYTES_MAX) else {
-            return Ok(true);
-        };
-        let (map, first, upto) = (&mut self.map, self.first, &mut self.upto);
+    fn put(&mut self, met: &Met) -> bool {
+        let (map, upto) = (&mut self.map, &mut self.upto);
         let mut has_room = true;
-        let walked = open.for_each(|record| {
+        // A batch that is read again in a larger lane goes on where it stopped.
+        let mut visit = |record: StoredRecord<'_>| {
             let offset = Offset::new(record.offset);
-            if !has_room || offset < first {
+            if !has_room || offset < *upto {
                 return;
             }
             has_room = record.key.is_none_or(|key| map.put(key, offset));
             if has_room {
                 *upto = offset.next();
             }
+        };
+        let read = self.codecs.run_blocking(read_demand(&met.batch), |limits| {
+            for_each_record(&met.batch, limits, &mut visit)
         });
-        // What was read before the record that cannot be is as good as any.
-        Ok(has_room || walked.is_err())
+        // The filter keeps a batch that cannot be read, so the keys read before the error are valid.
+        has_room || read.is_err()
     }
 }
 

@@ -14,15 +14,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chronik_protocol::{BatchError, OpenBatch, without_records};
+use chronik_protocol::{
+    BatchError, BatchHeader, Codec, CodecLimits, StoredRecord, for_each_record, read_demand,
+    retain, rewrite_demand, without_records,
+};
 use chronik_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::offset_map::OffsetMap;
 use super::transactions::{Aborted, Observed};
 use crate::batch::Header;
+use crate::codec_pool::CodecPool;
 
-/// Bytes that the records of one batch may take uncompressed: what a produce may have too.
-pub(super) const OPEN_BYTES_MAX: usize = 64 << 20;
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
 
 /// The last batch of each producer with state: its epoch, and the last offset of its data, which
@@ -49,6 +51,7 @@ pub(super) struct Counted {
 /// One pass over a log, batch by batch from its start.
 #[derive(Debug)]
 pub(super) struct Filter {
+    pub(super) codecs: CodecPool,
     pub(super) map: OffsetMap,
     /// The map knows every key below (exclusive).
     pub(super) upto: Offset,
@@ -88,7 +91,7 @@ impl Filter {
         match delete_horizon(header) {
             None => {
                 let horizon = Some(self.new_horizon());
-                let marked = OpenBatch::new(batch, OPEN_BYTES_MAX)?.retain(&[true], horizon)?;
+                let marked = self.retain(batch, batch.len(), horizon, |_| true)?;
                 Ok(marked.map_or(Verdict::Keep, Verdict::Replace))
             }
             Some(horizon) if horizon <= self.now => {
@@ -115,38 +118,63 @@ impl Filter {
         if header.count == 0 {
             return self.emptied(header, batch);
         }
-        // Its checksum fits, so this is what a producer sent while nothing had to be opened: it
-        // stays as it is, and only its own keys are not compacted.
-        let Ok(open) = OpenBatch::new(batch, OPEN_BYTES_MAX) else {
+        let horizon = delete_horizon(header);
+        let read = self.codecs.run_blocking(read_demand(batch), |limits| {
+            let (mut gone, mut tombstones) = (0, false);
+            let bytes = for_each_record(batch, limits, |record| {
+                let stays = self.stays(record, horizon);
+                tombstones |= stays && !record.has_value;
+                gone += u64::from(!stays);
+            })?;
+            Ok((bytes, gone, tombstones))
+        });
+        // Its checksum fits, so an earlier release stored it unvalidated, or it needs more memory
+        // than this node has. It stays as it is, and only its own keys are not compacted.
+        let Ok((bytes, gone, tombstones)) = read else {
             return Ok(Verdict::Keep);
         };
-        let horizon = delete_horizon(header);
-        let (mut keep, mut tombstones) = (Vec::new(), false);
-        let walked = open.for_each(|record| {
-            let is_last = |key| match self.map.get(key) {
-                Some(last) => record.offset >= last.get(),
-                None => true,
-            };
-            let in_time = record.has_value || horizon.is_none_or(|horizon| self.now < horizon);
-            let stays =
-                record.offset >= self.upto.get() || (in_time && record.key.is_some_and(is_last));
-            tombstones |= stays && !record.has_value;
-            keep.push(stays);
-        });
-        if walked.is_err() {
-            return Ok(Verdict::Keep);
-        }
-        let gone = keep.iter().filter(|stays| !**stays).count();
-        self.counted.dropped += gone as u64;
-        if gone == keep.len() {
+        self.counted.dropped += gone;
+        if gone == count {
             return self.emptied(header, batch);
         }
         let new_horizon = (tombstones && horizon.is_none()).then(|| self.new_horizon());
         if gone == 0 && new_horizon.is_none() {
             return Ok(Verdict::Keep);
         }
-        let rewritten = open.retain(&keep, new_horizon)?;
+        let stays = |record: StoredRecord<'_>| self.stays(record, horizon);
+        let rewritten = self.retain(batch, bytes, new_horizon, stays)?;
         Ok(rewritten.map_or(Verdict::Drop, Verdict::Replace))
+    }
+
+    /// Whether a record stays; `horizon` is the delete horizon of its batch.
+    fn stays(&self, record: StoredRecord<'_>, horizon: Option<i64>) -> bool {
+        let is_last = |key| {
+            self.map
+                .get(key)
+                .is_none_or(|last| record.offset >= last.get())
+        };
+        let in_time = record.has_value || horizon.is_none_or(|horizon| self.now < horizon);
+        record.offset >= self.upto.get() || (in_time && record.key.is_some_and(is_last))
+    }
+
+    /// Rewrites a batch of `decompressed_bytes` with the records for which `keep` holds.
+    fn retain(
+        &self,
+        batch: &Bytes,
+        decompressed_bytes: usize,
+        horizon: Option<i64>,
+        keep: impl Fn(StoredRecord<'_>) -> bool,
+    ) -> Result<Option<Bytes>, BatchError> {
+        let job = |limits| retain(batch, horizon, limits, &keep);
+        match BatchHeader::parse(batch)?.codec()? {
+            Codec::None => job(CodecLimits::NONE),
+            codec => {
+                // The producer's level is unknown, and the default level may compress less.
+                let size = batch.len().saturating_mul(2);
+                let demand = rewrite_demand(batch, codec.into(), decompressed_bytes, size);
+                self.codecs.run_blocking(demand, job)
+            }
+        }
     }
 
     /// What becomes of a batch of which no record stays.

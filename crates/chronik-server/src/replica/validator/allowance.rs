@@ -1,53 +1,48 @@
-//! What one Produce request may cost in the ordered stage.
+//! Limits that the batches of one Produce request share.
 //!
-//! Keeps I14: a request may name partitions, the same one too, as often as it fits into a frame,
-//! and a batch of a few bytes may open to megabytes or be refused for each of its records.
+//! Keeps I14: a request may name the same partition as often as its frame allows, and a batch of a
+//! few bytes may decompress to megabytes or be rejected for each of its records.
 
-use std::cell::Cell;
+use std::time::Duration;
 
-/// Bytes of opened batches; a request that is larger itself may open as much as it brings.
-const OPEN_BYTES: usize = 64 << 20;
+use chronik_types::Instant;
 
-/// Records named in one answer.
+/// Record errors listed in one response.
 const ERRORS_MAX: usize = 1_000;
+
+/// How long a request waits for codec memory: the default of `request.timeout.ms`.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Bytes decompressed on a worker thread before its other connections get a turn.
+const YIELD_BYTES: usize = 64 << 10;
 
 /// See the module's documentation.
 #[derive(Debug)]
 pub(crate) struct Allowance {
-    /// Bytes of batches that may still be opened. The batch that takes the last of them is opened
-    /// whole, so that a request that is sent again gets further.
-    open_bytes: Cell<usize>,
-    /// Records that may still be named.
-    errors: Cell<usize>,
+    /// Record errors that may still be listed.
+    pub(super) errors: usize,
+    /// After this, a batch that would wait for codec memory is refused.
+    pub(super) deadline: Instant,
+    /// Decompressed since the last yield.
+    inline_bytes: usize,
 }
 
 impl Allowance {
-    /// For a request of `bytes`.
-    pub(crate) fn new(bytes: usize) -> Self {
+    /// For a request that starts `now`.
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
-            open_bytes: Cell::new(bytes.max(OPEN_BYTES)),
-            errors: Cell::new(ERRORS_MAX),
+            errors: ERRORS_MAX,
+            deadline: now + WAIT_MAX,
+            inline_bytes: 0,
         }
     }
 
-    /// Whether one more batch may be opened.
-    pub(super) fn may_open(&self) -> bool {
-        self.open_bytes.get() > 0
-    }
-
-    /// Counts a batch of so many bytes when opened.
-    pub(super) fn opened(&self, bytes: usize) {
-        self.open_bytes
-            .set(self.open_bytes.get().saturating_sub(bytes));
-    }
-
-    /// How many records may still be named.
-    pub(super) fn errors(&self) -> usize {
-        self.errors.get()
-    }
-
-    /// Counts records that were named.
-    pub(super) fn named(&self, errors: usize) {
-        self.errors.set(self.errors.get().saturating_sub(errors));
+    /// Counts bytes decompressed on the worker thread, and yields it after enough of them.
+    pub(super) async fn spend_inline(&mut self, bytes: usize) {
+        self.inline_bytes = self.inline_bytes.saturating_add(bytes);
+        if self.inline_bytes >= YIELD_BYTES {
+            self.inline_bytes = 0;
+            tokio::task::yield_now().await;
+        }
     }
 }

@@ -1,70 +1,128 @@
-//! Which records of a refused batch are to blame, in Kafka's words.
+//! A topic's rules for single records, and the errors of the records that break them.
 //!
-//! Looked for only once the batch is refused: it is read a second time then, within what its
-//! request may still cost, and only if it is small when opened.
+//! As in Kafka, a record has at most one error, and its key is checked before its timestamp.
 
-use bytes::Bytes;
-use chronik_protocol::{BatchInfo, Record, RecordFacts, RecordIter};
+use chronik_protocol::{BatchHeader, RecordInfo, TimestampType};
 
-use super::decompression_budget::SMALL_BYTES;
-use super::{BatchValidator, RecordError};
+use super::Rejected;
 use crate::replica::partition::PartitionName;
-use crate::settings::topic::ProduceConfig;
+use crate::settings::topic::{ProduceConfig, TimestampBounds};
 
-/// The first records that the rules refuse; none if the batch cannot be opened, is large when
-/// opened, or its request has used up its allowance.
-pub(super) fn find(
-    batch: &Bytes,
-    info: &BatchInfo,
-    facts: Option<RecordFacts>,
-    by: &BatchValidator<'_>,
-) -> Vec<RecordError> {
-    let max = by.allowance.errors();
-    if max == 0 {
-        return Vec::new();
-    }
-    if info.records.is_none() {
-        let bytes = facts.map_or(SMALL_BYTES, |facts| facts.opened_bytes);
-        if bytes > SMALL_BYTES || !by.allowance.may_open() {
-            return Vec::new();
-        }
-        by.allowance.opened(bytes);
-    }
-    let Ok(records) = RecordIter::new(batch, SMALL_BYTES) else {
-        return Vec::new();
-    };
-    let found = (0..)
-        .zip(records.map_while(Result::ok))
-        .filter_map(|(index, record)| {
-            let why = validator(&record, by.rules, by.partition, by.now)?;
-            Some(RecordError { index, why })
-        });
-    let found: Vec<RecordError> = found.take(max).collect();
-    by.allowance.named(found.len());
-    found
+const NO_TIMESTAMP: i64 = -1;
+
+/// What is wrong with one record of a batch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RecordError {
+    /// Its position in the batch, from 0.
+    pub(crate) index: i32,
+    pub(crate) message: String,
 }
 
-fn validator(
-    record: &Record,
-    rules: &ProduceConfig,
-    partition: PartitionName<'_>,
+/// Checks the records of one batch and collects their errors.
+#[derive(Clone, Debug)]
+pub(super) struct RecordChecker {
+    keys_required: bool,
+    /// `None` if the topic has `LogAppendTime`.
+    bounds: Option<TimestampBounds>,
+    /// Whether the producer set the batch's timestamp type to `LogAppendTime`.
+    claims_log_append_time: bool,
+    /// Milliseconds since 1970.
     now: i64,
-) -> Option<String> {
-    let bounds = &rules.timestamps;
-    if rules.keys_required && record.key.is_none() {
-        return Some(format!(
-            "Compacted topic cannot accept message without key in topic partition {partition}"
-        ));
+    /// The first violations, at most `listed_max`.
+    listed: Vec<(RecordInfo, Violation)>,
+    listed_max: usize,
+    total: usize,
+    has_invalid_timestamp: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Violation {
+    KeyMissing,
+    OutOfRange(TimestampBounds),
+    TimestampType,
+}
+
+impl RecordChecker {
+    pub(super) fn new(
+        rules: &ProduceConfig,
+        header: &BatchHeader,
+        now: i64,
+        listed_max: usize,
+    ) -> Self {
+        Self {
+            keys_required: rules.keys_required,
+            bounds: (!rules.log_append_time).then_some(rules.timestamps),
+            claims_log_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
+            now,
+            listed: Vec::new(),
+            listed_max,
+            total: 0,
+            has_invalid_timestamp: false,
+        }
     }
-    let is_out = record.timestamp >= 0 && !bounds.contains(record.timestamp, now);
-    (!rules.log_append_time && is_out).then(|| {
-        format!(
-            "Timestamp {} of message with offset {} is out of range. The timestamp should be \
-             within [{}, {}]",
-            record.timestamp,
-            record.offset,
-            now.saturating_sub(bounds.before_ms),
-            now.saturating_add(bounds.after_ms)
-        )
-    })
+
+    pub(super) fn check(&mut self, record: RecordInfo) {
+        let Some(violation) = self.violation(&record) else {
+            return;
+        };
+        self.total += 1;
+        self.has_invalid_timestamp |= violation != Violation::KeyMissing;
+        if self.listed.len() < self.listed_max {
+            self.listed.push((record, violation));
+        }
+    }
+
+    fn violation(&self, record: &RecordInfo) -> Option<Violation> {
+        if self.keys_required && !record.has_key {
+            return Some(Violation::KeyMissing);
+        }
+        match self.bounds.filter(|_| record.timestamp != NO_TIMESTAMP) {
+            Some(bounds) if bounds.contains(record.timestamp, self.now) => None,
+            Some(bounds) => Some(Violation::OutOfRange(bounds)),
+            None if self.claims_log_append_time => Some(Violation::TimestampType),
+            None => None,
+        }
+    }
+
+    /// Fails if any record broke a rule.
+    pub(super) fn finish(self, partition: PartitionName<'_>) -> Result<(), Rejected> {
+        if self.total == 0 {
+            return Ok(());
+        }
+        let errors = self.listed.iter().map(|(record, violation)| RecordError {
+            index: record.index,
+            message: violation.message(record, partition, self.now),
+        });
+        Err(match self.has_invalid_timestamp {
+            true => Rejected::Timestamp(errors.collect()),
+            false => Rejected::KeyMissing {
+                listed: errors.collect(),
+                total: self.total,
+            },
+        })
+    }
+}
+
+impl Violation {
+    /// The text that Kafka returns.
+    fn message(self, record: &RecordInfo, partition: PartitionName<'_>, now: i64) -> String {
+        match self {
+            Self::KeyMissing => format!(
+                "Compacted topic cannot accept message without key in topic partition {partition}"
+            ),
+            Self::OutOfRange(bounds) => format!(
+                "Timestamp {} of message with offset {} is out of range. The timestamp should be \
+                 within [{}, {}]",
+                record.timestamp,
+                record.offset,
+                now.saturating_sub(bounds.before_ms),
+                now.saturating_add(bounds.after_ms)
+            ),
+            Self::TimestampType => format!(
+                "Invalid timestamp type in message with offset {}. Producer should not set \
+                 timestamp type to LogAppendTime.",
+                record.offset
+            ),
+        }
+    }
 }

@@ -1,98 +1,102 @@
-//! Judging batches: what one request may cost.
+//! Validation and repair of produced batches. The client test `raw_batches` compares it with Kafka.
 
-use chronik_protocol::{BatchBuilder, TimestampType, set_max_timestamp};
+use chronik_io::{Clock, Waits};
+use chronik_protocol::{BatchBuilder, RecordIter};
 use chronik_types::{TopicName, Uuid};
 
 use super::*;
 use crate::testing::rules;
 
-/// A compressed batch of records without keys.
-fn keyless(records: usize, value: usize) -> Bytes {
-    let mut builder = BatchBuilder::new(Codec::Zstd);
-    for _ in 0..records {
-        let value = vec![7; value];
-        builder.push(1, None, Some(&value), &[]).expect("fits");
+fn batch(codec: Codec, timestamps: &[i64], key: Option<&[u8]>, value: &[u8]) -> Bytes {
+    let mut builder = BatchBuilder::new(codec);
+    for timestamp in timestamps {
+        builder.push(*timestamp, key, Some(value), &[]).unwrap();
     }
-    builder.build().expect("builds")
+    builder.build().unwrap()
 }
 
-/// Why each batch of a request to a compacted topic is rejected.
-fn check(allowance: &Allowance, batches: &[Bytes]) -> Vec<Rejected> {
-    let refused = |records| validated(&rules(), allowance, records).expect_err("has no keys");
-    batches.iter().map(refused).collect()
-}
-
-fn validated(
-    rules: &ProduceConfig,
-    allowance: &Allowance,
-    records: &Bytes,
-) -> Result<Bytes, Rejected> {
-    let budget = DecompressionBudget::new(32 << 20);
-    let topic = TopicName::new("t").expect("is a name");
-    let validator = BatchValidator {
-        rules,
-        budget: &budget,
-        allowance,
-        partition: PartitionName {
-            topic: &topic,
+/// Validates the batches of one request with a codec pool of 4 MiB.
+async fn validated(rules: &ProduceConfig, batches: &[Bytes]) -> Vec<Result<Bytes, Rejected>> {
+    let clock = Clock::real();
+    let mut allowance = Allowance::new(clock.now());
+    let codecs = CodecPool::new(clock, Waits::default(), 4 << 20);
+    let topic = TopicName::new("t").unwrap();
+    let mut results = Vec::new();
+    for records in batches {
+        let validator = BatchValidator {
+            rules,
+            codecs: &codecs,
+            allowance: &mut allowance,
+            partition: PartitionName {
+                topic: &topic,
+                partition: PartitionId::new(0),
+            },
+            now: 1,
+        };
+        let request = AppendRequest {
+            topic: TopicId::new(Uuid::from_bytes([7; 16])),
             partition: PartitionId::new(0),
-        },
-        now: 1,
-    };
-    let request = AppendRequest {
-        topic: TopicId::new(Uuid::from_bytes([7; 16])),
-        partition: PartitionId::new(0),
-        acks: Acks::All,
-        version: 9,
-        records: records.clone(),
-    };
-    validator.check(&request)
+            acks: Acks::All,
+            version: 9,
+            records: records.clone(),
+        };
+        results.push(validator.check(&request).await);
+    }
+    results
 }
 
-fn named(refused: &[Rejected]) -> Vec<usize> {
-    let named = refused.iter().map(|one| one.record_errors().len());
-    named.collect()
+#[tokio::test]
+async fn a_response_lists_a_thousand_record_errors_however_many_batches_are_rejected() {
+    let batches = vec![batch(Codec::Zstd, &[1; 400], None, &[7; 4096]); 4];
+    let counts = validated(&rules(), &batches).await.into_iter();
+    let counts = counts.map(|result| match result {
+        Err(Rejected::KeyMissing { listed, total }) => (listed.len(), total),
+        other => panic!("{other:?}"),
+    });
+    let expected = [(400, 400), (400, 400), (200, 400), (0, 400)];
+    assert_eq!(counts.collect::<Vec<_>>(), expected);
 }
 
-#[test]
-fn a_request_names_a_thousand_records_however_many_batches_are_refused() {
-    let batches = vec![keyless(400, 1); 5];
-    let refused = check(&Allowance::new(0), &batches);
-    assert_eq!(named(&refused), [400, 400, 200, 0, 0]);
-    let is_keyless = |one: &Rejected| matches!(one, Rejected::KeyMissing(_));
-    assert!(refused.iter().all(is_keyless));
-}
-
-#[test]
-fn a_request_opens_64_mib_of_batches_and_its_others_may_be_sent_again() {
-    let batches = vec![keyless(1, 22 << 20); 6];
-    let refused = check(&Allowance::new(0), &batches);
-    let late = |one: &Rejected| matches!(one, Rejected::DecompressionLimitExceeded);
-    let late: Vec<bool> = refused.iter().map(late).collect();
-    assert_eq!(late, [false, false, false, true, true, true]);
-}
-
-#[test]
-fn a_batch_that_is_large_when_opened_is_not_opened_for_blame() {
-    let refused = check(&Allowance::new(0), &[keyless(3, 1 << 20), keyless(3, 1)]);
-    assert_eq!(named(&refused), [0, 3]);
-}
-
-#[test]
-fn a_missing_max_timestamp_is_filled_in_with_every_codec() {
+#[tokio::test]
+async fn a_missing_or_wrong_max_timestamp_is_corrected_with_every_codec() {
     for codec in Codec::ALL {
-        let mut builder = BatchBuilder::new(codec);
-        for timestamp in [500, 900, 700] {
-            builder.push(timestamp, None, Some(b"v"), &[]).unwrap();
-        }
-        let correct = builder.build().unwrap();
-        let mut sent = correct.to_vec();
-        set_max_timestamp(&mut sent, TimestampType::CreateTime, -1);
+        let correct = batch(codec, &[500, 900, 700], None, b"v");
+        let sent = [-1, 500, 901].map(|wrong| {
+            let mut sent = correct.to_vec();
+            set_max_timestamp(&mut sent, TimestampType::CreateTime, wrong);
+            Bytes::from(sent)
+        });
         let config = ProduceConfig {
             keys_required: false,
             ..rules()
         };
-        let stored = validated(&config, &Allowance::new(0), &sent.into());
-        assert_eq!(stored.unwrap(), correct, "{codec:?}");
+        for stored in validated(&config, &sent).await {
+            assert_eq!(stored.unwrap(), correct, "{codec:?}");
+        }
     }
+}
+
+#[tokio::test]
+async fn a_batch_that_decompresses_to_more_than_the_pool_is_validated_and_recompressed() {
+    let value = vec![7; 10 << 20];
+    let sent = [batch(Codec::Zstd, &[1, 2], Some(b"k"), &value)];
+    let stored = async |codec: Option<Codec>| {
+        let config = ProduceConfig {
+            max_message_bytes: 1 << 20,
+            compression: codec.map(Compression::from),
+            ..rules()
+        };
+        validated(&config, &sent).await.remove(0)
+    };
+    assert_eq!(stored(None).await.unwrap(), sent[0]);
+    let lz4 = stored(Some(Codec::Lz4)).await.unwrap();
+    assert_eq!(BatchHeader::parse(&lz4).unwrap().codec(), Ok(Codec::Lz4));
+    let records = RecordIter::new(&lz4, usize::MAX).unwrap();
+    let is_intact = records.map(|record| record.unwrap().value.unwrap() == value);
+    assert_eq!(is_intact.collect::<Vec<_>>(), [true, true]);
+    let expanded = stored(Some(Codec::None)).await;
+    assert!(matches!(
+        expanded,
+        Err(Rejected::Batch(BatchError::TooLarge { .. }))
+    ));
 }

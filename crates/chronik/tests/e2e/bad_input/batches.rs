@@ -140,14 +140,14 @@ async fn hostile_batches_get_kafkas_answer_and_what_is_stored_stays_readable() {
         count 2^31-1: INVALID_RECORD
         last offset delta 5: INVALID_RECORD
         two batches: INVALID_RECORD
-        bytes after the batch: INVALID_RECORD (Kafka: NONE)
+        bytes after the batch: NONE
         base offset 9: INVALID_RECORD
-        codec 5: CORRUPT_MESSAGE (Kafka: UNKNOWN_SERVER_ERROR)
+        codec 5: INVALID_RECORD (Kafka: UNKNOWN_SERVER_ERROR)
         control batch: INVALID_RECORD
         producer without sequence: INVALID_RECORD
         a record's length lies: INVALID_RECORD
         bytes after the record: INVALID_RECORD
-        gzip that is none: NONE (Kafka: UNKNOWN_SERVER_ERROR)
+        gzip that is none: INVALID_RECORD (Kafka: UNKNOWN_SERVER_ERROR)
     "#]]
     .assert_eq(&table);
 
@@ -160,24 +160,70 @@ async fn hostile_batches_get_kafkas_answer_and_what_is_stored_stays_readable() {
     assert_bounded(&node, BUDGET);
 }
 
-/// A bomb is below the topic's limit as it comes and far above every limit when opened. Nobody
-/// opens it where the topic does not ask for what is inside; where it does, opening ends early.
+/// A zstd frame of one record whose value is `blocks` times 128 KiB of zeros, with a window of
+/// `window_log` bits (RFC 8878).
+fn zstd_bomb(window_log: u8, blocks: u32) -> Bytes {
+    const BLOCK: u32 = 128 << 10;
+    // Five bytes, whatever the value.
+    let varint = |value: u32| {
+        [0, 7, 14, 21, 28].map(|shift| {
+            let bits = ((value * 2) >> shift).to_le_bytes()[0] & 0x7f;
+            bits | if shift < 28 { 0x80 } else { 0 }
+        })
+    };
+    let block = |size: u32, kind: u32| (size << 3 | kind).to_le_bytes()[..3].to_vec();
+    let (raw, run, last_run) = (0, 2, 3);
+    let value = blocks * BLOCK;
+    let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
+    frame.extend(block(15, raw));
+    frame.extend(varint(value + 11));
+    // Attributes, timestamp delta, offset delta, and a key of one byte.
+    frame.extend([0, 0, 0, 2, b'k']);
+    frame.extend(varint(value));
+    for _ in 0..blocks {
+        frame.extend(block(BLOCK, run));
+        frame.push(0);
+    }
+    // No headers.
+    frame.extend(block(1, last_run));
+    frame.push(0);
+    with_records(Codec::Zstd.id(), &frame)
+}
+
+/// A batch of a few kilobytes that decompresses to many times the budget is validated like any
+/// other. It is refused only if its window, or the batch that the topic stores, is too large.
 #[tokio::test]
 async fn compressed_bombs_cost_no_memory() {
     let dir = data_dir();
     let node = start(&dir, "");
     let connection = Connection::connect(&node.kafka).await.unwrap();
-    create_topic(&connection, "bombs", &[]).await;
-    create_topic(&connection, "opened", &[("cleanup.policy", "compact")]).await;
-    let value = vec![0_u8; 200 << 20];
-    for codec in [Codec::Gzip, Codec::Zstd] {
-        let bomb = batch(codec, &value);
-        assert!(bomb.len() < 1 << 20, "{codec:?}: {} bytes", bomb.len());
-        let stored = produce(&connection, "bombs", bomb.clone()).await.unwrap();
-        assert_eq!(stored.0, 0, "{codec:?}");
-        let refused = produce(&connection, "opened", bomb).await.unwrap();
-        let code = ErrorCode::MessageTooLarge.code();
-        assert_eq!(refused, (code, -1), "{codec:?}");
+    create_topic(&connection, "compact", &[("cleanup.policy", "compact")]).await;
+    create_topic(
+        &connection,
+        "plain",
+        &[("compression.type", "uncompressed")],
+    )
+    .await;
+    let level_22 = [
+        ("compression.type", "zstd"),
+        ("compression.zstd.level", "22"),
+    ];
+    create_topic(&connection, "level-22", &level_22).await;
+    let too_large = ErrorCode::MessageTooLarge;
+    for (topic, records, expected) in [
+        ("compact", zstd_bomb(21, 2000), ErrorCode::None),
+        ("compact", zstd_bomb(27, 80), ErrorCode::None),
+        ("compact", zstd_bomb(27, 2000), too_large),
+        ("plain", zstd_bomb(21, 2000), too_large),
+        ("level-22", batch(Codec::None, &[7; 100]), ErrorCode::None),
+        (
+            "level-22",
+            batch(Codec::Lz4, &vec![7; 8 << 20]),
+            ErrorCode::None,
+        ),
+    ] {
+        let (code, _) = produce(&connection, topic, records).await.unwrap();
+        assert_eq!(code, expected.code(), "{topic}");
     }
     assert_bounded(&node, BUDGET);
 }

@@ -1,5 +1,6 @@
 //! Compaction of small logs held in memory, pass after pass.
 
+use chronik_io::{Clock, Waits};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, RecordIter};
 
 use super::*;
@@ -73,6 +74,7 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
         aborted,
         last_batches: last_batches.clone(),
         epoch_starts: BTreeSet::new(),
+        codecs: CodecPool::new(Clock::real(), Waits::default(), 4 << 20),
         now,
         delete_retention_ms: RETENTION,
         observed: Observed::default(),

@@ -1,0 +1,231 @@
+//! The node's memory and threads for decompression and compression (decision 0015).
+//!
+//! Keeps I14. The size of a batch's records is known only once they are decompressed, so a job starts
+//! in the first of three lanes that may fit it, and starts again in the next if it exceeds that
+//! lane's limits. Each lane has its own memory and queue: a decompression bomb ends up in the last
+//! lane, and delays a job of another lane by no more than that lane's limit.
+//!
+//! Memory is held only while a job runs, and jobs run to completion without an await. In simulation
+//! they run on the caller's thread, so none ever waits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use chronik_io::{Clock, WaitCause, Waits, task};
+use chronik_protocol::{BatchError, CodecDemand, CodecLimits};
+use chronik_types::Instant;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Decompressed bytes of a job on the caller's own thread: about a millisecond of gzip.
+const INLINE_BYTES: usize = 256 << 10;
+/// Decompressed bytes of a job in the first and in the second lane.
+const SMALL_BYTES: usize = 4 << 20;
+const LARGE_BYTES: usize = 64 << 20;
+/// Requests that may wait for the last lane. Each holds request memory that others need.
+const LAST_LANE_QUEUE_MAX: usize = 16;
+/// A job in the last lane runs alone and may take this multiple of the pool: with the default
+/// budget that covers the largest zstd window, 128 MiB.
+const OVERDRAFT: usize = 5;
+/// The least that such a job may take, which covers compression at any level.
+const OVERDRAFT_BYTES_MIN: usize = 16 << 20;
+
+/// See the module's documentation. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct CodecPool {
+    clock: Clock,
+    waits: Waits,
+    lanes: Arc<[Lane; 3]>,
+}
+
+#[derive(Debug)]
+struct Lane {
+    /// One permit per byte.
+    memory: Arc<Semaphore>,
+    total: usize,
+    /// Every job reserves at least this, which limits the lane's threads.
+    reservation_min: usize,
+    /// Of one job.
+    limits: CodecLimits,
+    /// Requests that wait for `memory`, and how many may.
+    queued: AtomicUsize,
+    queued_max: usize,
+}
+
+/// A job did not get its memory before the deadline, or its lane's queue is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CodecPoolBusy;
+
+/// Counts a request in a lane's queue until it is dropped.
+struct Queued<'a>(&'a AtomicUsize);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl CodecPool {
+    /// A pool of `bytes`: a quarter for the first lane, half for the second, a quarter for the last.
+    #[must_use]
+    pub fn new(clock: Clock, waits: Waits, bytes: usize) -> Self {
+        let quarter = (bytes / 4).clamp(1, 1 << 29);
+        let lane = |total: usize, threads: usize, memory, decompressed_bytes, queued_max| Lane {
+            memory: Arc::new(Semaphore::new(total)),
+            total,
+            reservation_min: total.div_ceil(threads),
+            limits: CodecLimits {
+                memory,
+                decompressed_bytes,
+            },
+            queued: AtomicUsize::new(0),
+            queued_max,
+        };
+        let overdraft = bytes.saturating_mul(OVERDRAFT).max(OVERDRAFT_BYTES_MIN);
+        let lanes = [
+            lane(quarter, 32, quarter, SMALL_BYTES, usize::MAX),
+            lane(2 * quarter, 4, 2 * quarter, LARGE_BYTES, usize::MAX),
+            lane(quarter, 1, overdraft, usize::MAX, LAST_LANE_QUEUE_MAX),
+        ];
+        Self {
+            clock,
+            waits,
+            lanes: Arc::new(lanes),
+        }
+    }
+
+    /// Runs a short job on this thread if memory is free. `None` if it needs [`Self::run`].
+    pub fn try_inline<T>(
+        &self,
+        demand: CodecDemand,
+        job: impl FnOnce(CodecLimits) -> Result<T, BatchError>,
+    ) -> Option<Result<T, BatchError>> {
+        // Records that compress four to one would exceed the limit and be decompressed twice.
+        if demand.work_bytes > INLINE_BYTES / 4 {
+            return None;
+        }
+        let limits = CodecLimits {
+            memory: demand.memory(INLINE_BYTES),
+            decompressed_bytes: INLINE_BYTES,
+        };
+        let permits = u32::try_from(limits.memory).ok()?;
+        let _reserved = self.lanes[0].memory.try_acquire_many(permits).ok()?;
+        Some(job(limits)).filter(|result| !is_over_budget(result))
+    }
+
+    /// Runs a job on a blocking thread, once for each lane that it tries. It fails with
+    /// [`BatchError::OverBudget`] only if it exceeds the last lane's memory.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        demand: CodecDemand,
+        deadline: Instant,
+        job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
+    ) -> Result<Result<T, BatchError>, CodecPoolBusy> {
+        let (pool, job) = (self.clone(), Arc::new(job));
+        // A connection does not poll its request while it writes to a slow client. In a task of its
+        // own, the job never keeps memory that it was granted meanwhile from others.
+        task::detached(async move {
+            for lane in pool.lanes_for(demand) {
+                let (permits, limits) = lane.grant(demand);
+                let reserved = pool.reserve(lane, permits, deadline).await?;
+                let job = Arc::clone(&job);
+                let result = task::blocking(move || {
+                    let _reserved = reserved;
+                    job(limits)
+                })
+                .await;
+                if !is_over_budget(&result) {
+                    return Ok(result);
+                }
+            }
+            Ok(Err(BatchError::OverBudget))
+        })
+        .await
+    }
+
+    /// As [`Self::run`] for a caller that is on a blocking thread already. Waits without a deadline.
+    pub(crate) fn run_blocking<T>(
+        &self,
+        demand: CodecDemand,
+        mut job: impl FnMut(CodecLimits) -> Result<T, BatchError>,
+    ) -> Result<T, BatchError> {
+        if demand == CodecDemand::default() {
+            return job(CodecLimits::NONE);
+        }
+        for lane in self.lanes_for(demand) {
+            let (permits, limits) = lane.grant(demand);
+            let _reserved = lane.memory.try_acquire_many(permits).unwrap_or_else(|_| {
+                let _waiting = self.waits.begin(WaitCause::CodecMemory, self.clock.now());
+                let acquired = task::block_on(lane.memory.acquire_many(permits));
+                acquired.expect("the semaphore is never closed")
+            });
+            let result = job(limits);
+            if !is_over_budget(&result) {
+                return result;
+            }
+        }
+        Err(BatchError::OverBudget)
+    }
+
+    /// The lanes in which a job may fit. The last is always among them.
+    fn lanes_for(&self, demand: CodecDemand) -> impl Iterator<Item = &Lane> {
+        self.lanes.iter().filter(move |lane| {
+            let limits = lane.limits;
+            let fits = demand.work_bytes <= limits.decompressed_bytes
+                && demand.fixed_memory <= limits.memory;
+            fits || lane.is_last()
+        })
+    }
+
+    async fn reserve(
+        &self,
+        lane: &Lane,
+        permits: u32,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, CodecPoolBusy> {
+        if let Ok(reserved) = Arc::clone(&lane.memory).try_acquire_many_owned(permits) {
+            return Ok(reserved);
+        }
+        let ahead = lane.queued.fetch_add(1, Ordering::Relaxed);
+        let _queued = Queued(&lane.queued);
+        if ahead >= lane.queued_max {
+            return Err(CodecPoolBusy);
+        }
+        let _waiting = self.waits.begin(WaitCause::CodecMemory, self.clock.now());
+        tokio::select! {
+            biased;
+            reserved = Arc::clone(&lane.memory).acquire_many_owned(permits) => {
+                Ok(reserved.expect("the semaphore is never closed"))
+            }
+            () = self.clock.sleep_until(deadline) => Err(CodecPoolBusy),
+        }
+    }
+}
+
+impl Lane {
+    fn is_last(&self) -> bool {
+        self.limits.decompressed_bytes == usize::MAX
+    }
+
+    /// The permits that a job reserves here, and its limits.
+    fn grant(&self, demand: CodecDemand) -> (u32, CodecLimits) {
+        let wanted = demand.memory(self.limits.decompressed_bytes);
+        let reserved = wanted.clamp(self.reservation_min, self.total);
+        let memory = match self.is_last() {
+            true => self.limits.memory,
+            false => reserved,
+        };
+        let permits = u32::try_from(reserved).expect("a lane has at most 1 GiB");
+        let limits = CodecLimits {
+            memory,
+            ..self.limits
+        };
+        (permits, limits)
+    }
+}
+
+fn is_over_budget<T>(result: &Result<T, BatchError>) -> bool {
+    matches!(result, Err(BatchError::OverBudget))
+}
+
+#[cfg(test)]
+mod tests;
