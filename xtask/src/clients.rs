@@ -20,8 +20,10 @@ const DRIVERS_MAX: Duration = Duration::from_secs(540);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
-/// and what kafka-python's own tests want.
-const SETTINGS: [(&str, &str); 3] = [
+/// prompt retention and compaction, and what kafka-python's own tests want.
+const SETTINGS: [(&str, &str); 5] = [
+    ("log.cleaner.backoff.ms", "500"),
+    ("log.retention.check.interval.ms", "1000"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.min.session.timeout.ms", "1000"),
     ("num.partitions", "4"),
@@ -97,6 +99,7 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
             let mut set = SETTINGS
                 .map(|(name, value)| format!("{name}={value}"))
                 .to_vec();
+            set.push("producer.id.expiration.check.interval.ms=500".to_owned());
             if *nodes > 1 {
                 set.push(format!("default.replication.factor={nodes}"));
             }

@@ -15,6 +15,7 @@ pub(crate) fn ready() -> bool {
     let stamps = [
         "kafkajs/installed.json",
         "go/sarama",
+        "go/oldsarama",
         "go/kafkago",
         "kafka_python_own/installed.txt",
     ];
@@ -55,7 +56,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
     let mut go = command("go");
     go.args(["build", "-buildvcs=false", "-o"])
         .arg(&folder)
-        .args(["./sarama", "./kafkago", "./franz"])
+        .args(["./sarama", "./oldsarama", "./kafkago", "./franz"])
         .current_dir(&sources);
     run_logged(&mut go, log, STEP_MAX)
 }

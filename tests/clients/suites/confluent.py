@@ -2,7 +2,7 @@
 import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec
 
 from harness import CODECS, RECORDS, eventually, test
 from records import START_MS, Record, sample, same
@@ -23,6 +23,15 @@ def create_topic(context, about, partitions=1, config=None):
     client.create_topics([topic], request_timeout=20)[name].result(20)
     eventually(f"{name} has leaders", lambda: led(context, name, partitions))
     return name
+
+
+def set_config(context, kind: str, name: str, key: str, value: str | None) -> None:
+    """Sets a configuration of a topic or broker, or deletes it with None."""
+    operation = AlterConfigOpType.DELETE if value is None else AlterConfigOpType.SET
+    resource = ConfigResource(kind, name, incremental_configs=[ConfigEntry(key, value, incremental_operation=operation)])
+    # The client has to outlive its answer.
+    client = admin(context)
+    client.incremental_alter_configs([resource])[resource].result(20)
 
 
 def leader(context, name, partition):
