@@ -56,6 +56,16 @@ pub(crate) fn io_error(
 }
 
 pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, RaftStartError> {
+    loop {
+        if let Some(recovered) = read_segments(disk, dir).await? {
+            return Ok(recovered);
+        }
+    }
+}
+
+/// `None` after removing a last segment that was never completed. Its predecessor is then the tail,
+/// which must be writable because a full disk has no space for a new segment.
+async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>, RaftStartError> {
     let paths = segments(disk, dir)?;
     let mut items = Vec::new();
     let mut closed = Vec::new();
@@ -75,7 +85,7 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
             // Its creation was cut off before anything in it counted.
             disk.remove_file(path).map_err(io_error("remove", path))?;
             disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;
-            continue;
+            return Ok(None);
         };
         let segment = Segment {
             sequence: *sequence,
@@ -105,13 +115,13 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
             closed.push(segment);
         }
     }
-    Ok(Recovered {
+    Ok(Some(Recovered {
         memory: replay(dir, items)?,
         closed,
         tail,
         next_batch: expected.unwrap_or(0),
         next_sequence,
-    })
+    }))
 }
 
 fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(u64, PathBuf)>, RaftStartError> {

@@ -74,6 +74,10 @@ impl LogStore {
     ) -> Result<Self, RaftStartError> {
         make_dir(env.disk.as_ref(), &dir).await?;
         let mut recovered = recover(env.disk.as_ref(), &dir).await?;
+        if let Some(tail) = &recovered.tail {
+            // Earlier releases truncated the tail at each start. Without space now, a write fails later.
+            let _ = tail.file.allocate(segment_bytes);
+        }
         let memory = std::mem::take(&mut recovered.memory);
         recovered.memory.vote = memory.vote;
         recovered.memory.committed = memory.committed;

@@ -154,6 +154,24 @@ async fn a_full_disk_takes_entries_across_restarts_wherever_the_segment_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_disk_takes_entries_after_a_kill_left_an_empty_segment() {
+    let disk = disk();
+    let mut log = open(&disk, 2000).await.expect("opens");
+    log.blocking_append([entry(1, 0)]).await.expect("appended");
+    let empty = super::recovery::segment_path(&dir(), 1);
+    let created = disk
+        .incarnation()
+        .open(&empty, chronik_io::fs::OpenMode::CreateNew);
+    drop(created.expect("created"));
+    disk.kill();
+    log = open(&disk, 2000).await.expect("opens");
+    fill(&disk);
+    let minute = std::time::Duration::from_secs(60);
+    let appended = tokio::time::timeout(minute, log.blocking_append([entry(1, 1)]));
+    appended.await.expect("in time").expect("appended");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_waits_for_disk_space() {
     let disk = disk();
     let _log = open(&disk, 2000).await.expect("opens");
