@@ -93,6 +93,12 @@ impl CodecPool {
         }
     }
 
+    /// A pool of the same size with memory of its own, for a caller that must not wait for other jobs.
+    pub(crate) fn separate(&self) -> Self {
+        let bytes = self.lanes.iter().map(|lane| lane.total).sum();
+        Self::new(self.clock.clone(), self.waits.clone(), bytes)
+    }
+
     /// Runs a short job on this thread if memory is free. `None` if it needs [`Self::run`].
     pub fn try_inline<T>(
         &self,

@@ -227,7 +227,10 @@ impl PartitionLog {
                 if state.generations() != generations {
                     continue;
                 }
-                if let Ok(Some((read, position))) = &read {
+                // An empty read may have skipped empty batches, which a follower at `from` needs.
+                if let Ok(Some((read, position))) = &read
+                    && !(wanted.omits_empty_batches && read.batches.is_empty())
+                {
                     state.mark(
                         from,
                         Mark {

@@ -126,7 +126,12 @@ impl Search<'_> {
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
         while let Some(place) = self.place(from..upto, |max| max.0 >= wanted)? {
-            let found = place.first_record(disk, &self.log.shared.codecs, wanted, &readable)?;
+            // The jobs that hold codec memory may need a worker that waits for this log's lock.
+            let codecs = match self.held {
+                Some(_) => self.log.shared.codecs.separate(),
+                None => self.log.shared.codecs.clone(),
+            };
+            let found = place.first_record(disk, &codecs, wanted, &readable)?;
             if found.is_some() {
                 return Ok(found);
             }

@@ -47,9 +47,11 @@ pub(super) async fn run(
             }
         };
         let again = tokio::select! {
-            () = shared.housekeeping.notified() => false,
-            () = again => true,
+            biased;
+            // First: a manager that is gone must begin no work in a directory that may be open again.
             _ = closed.wait_for(|closed| *closed) => return,
+            () = again => true,
+            () = shared.housekeeping.notified() => false,
         };
         if let Err(error) = work(&shared, &logs, again).await {
             if error.is_full() {

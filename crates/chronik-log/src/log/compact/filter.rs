@@ -142,8 +142,14 @@ impl Filter {
             return Ok(Verdict::Keep);
         }
         let stays = |record: StoredRecord<'_>| self.stays(record, horizon);
-        let rewritten = self.retain(batch, bytes, new_horizon, stays)?;
-        Ok(rewritten.map_or(Verdict::Drop, Verdict::Replace))
+        match self.retain(batch, bytes, new_horizon, stays) {
+            // Rewriting takes more memory than reading did.
+            Err(BatchError::OverBudget) => {
+                self.counted.dropped -= gone;
+                Ok(Verdict::Keep)
+            }
+            rewritten => Ok(rewritten?.map_or(Verdict::Drop, Verdict::Replace)),
+        }
     }
 
     /// Whether a record stays; `horizon` is the delete horizon of its batch.
