@@ -200,10 +200,24 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
         for line in text.lines().filter(|line| line.contains(" ... FAILED")) {
             println!("--- {line}");
         }
+        for line in panics(&text) {
+            println!("    {line:.300}");
+        }
         println!("--- {reason}");
     }
     let _ = stdout.flush();
     (counts, result)
+}
+
+/// The first lines of each panic in a log: the end of the log rarely has them.
+fn panics(log: &str) -> Vec<&str> {
+    const LINES_EACH: usize = 25;
+    let starts = log.match_indices("\nthread '").take(10);
+    let messages = starts.flat_map(|(at, _)| {
+        let lines = log[at + 1..].lines().take(LINES_EACH);
+        lines.take_while(|line| !line.is_empty() && *line != "stack backtrace:")
+    });
+    messages.collect()
 }
 
 #[cfg(test)]
@@ -218,6 +232,12 @@ mod tests {
             test result: FAILED. 3 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out\n";
         let counts = Counts::read(log);
         assert_eq!(counts.to_string(), "29 passed, 1 failed, 3 skipped");
+    }
+
+    #[test]
+    fn panics_are_shown_without_their_backtraces() {
+        let log = "---- a stdout ----\n\nthread 'a' panicked at a.rs:1:1:\nwhy\nstack backtrace:\n 0: f\n";
+        assert_eq!(panics(log), ["thread 'a' panicked at a.rs:1:1:", "why"]);
     }
 
     #[test]

@@ -23,8 +23,9 @@ pub(super) struct Stage {
     pub(super) run: fn(&Run) -> Result<(), String>,
 }
 
-/// Downloads overlap the build. Then the stages that start nodes run, and those that
-/// only compute fill the gaps at low priority. Timed runs come last, on a quiet machine.
+/// Downloads overlap the build. The process tests run alone: they use session timeouts of two
+/// seconds, which a sync behind a compiler's writes can exceed. Then the client suites run, and the
+/// stages that only compute fill the gaps at low priority. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -125,7 +126,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "sim",
         about: "simulation tests",
-        after: &["build"],
+        after: &["build", "test"],
         is_long: false,
         minutes_max: 25,
         run: sim,
@@ -133,7 +134,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "clippy",
         about: "no warning in any target",
-        after: &["build"],
+        after: &["build", "test"],
         is_long: false,
         minutes_max: 25,
         run: clippy,
