@@ -13,6 +13,7 @@ pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod link;
 mod peers;
+mod progress;
 mod reachability;
 
 pub(crate) use handshake::{Identity, Secret};

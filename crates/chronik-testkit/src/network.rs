@@ -92,6 +92,15 @@ impl Network {
         self.within(from, || ip(&entry))
     }
 
+    /// Limits the packets that reach a node to a rate such as `4mbit`. Needs `tc`.
+    pub fn throttle(&self, id: usize, rate: &str) -> Result<(), Error> {
+        let limit = format!("tbf rate {rate} burst 16kb latency 20ms");
+        run(
+            "tc",
+            &format!("qdisc replace dev {} root {limit}", self.link(id)),
+        )
+    }
+
     /// Drops all packets to and from a node.
     pub fn disconnect(&self, id: usize) -> Result<(), Error> {
         ip(&format!("link set {} down", self.link(id)))
@@ -165,12 +174,16 @@ fn enter(namespace: &File) -> Result<(), Error> {
 }
 
 fn ip(words: &str) -> Result<(), Error> {
-    let output = Command::new("ip").args(words.split(' ')).output();
-    let output = output.map_err(Error::context("cannot start ip"))?;
+    run("ip", words)
+}
+
+fn run(program: &str, words: &str) -> Result<(), Error> {
+    let output = Command::new(program).args(words.split(' ')).output();
+    let output = output.map_err(Error::context(format!("cannot start {program}")))?;
     match output.status.success() {
         true => Ok(()),
         false => Err(Error::new(format!(
-            "ip {words}: {}",
+            "{program} {words}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         ))),
     }

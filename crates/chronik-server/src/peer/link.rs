@@ -1,8 +1,8 @@
 //! One connection to a peer, from its first message until it breaks.
 //!
 //! Messages go out in the order of the calls; answers are matched by their correlation ids. A
-//! connection on which the oldest message gets no answer for too long is broken: TCP alone would
-//! notice a cut network minutes after it is whole again. What is lost with a connection is answered
+//! connection that owes an answer and receives no byte for too long is broken: TCP alone would
+//! notice a cut network minutes after it is whole again. A slow link is not broken. What is lost with a connection is answered
 //! as interrupted; nothing is sent twice here.
 
 use std::collections::BTreeMap;
@@ -10,14 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_io::net::{self, OwnedReadHalf, TcpStream};
+use chronik_io::net::{self, TcpStream};
 use chronik_io::sync::Mutex;
 use chronik_raft::TransportError;
 use chronik_types::NodeId;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::MissedTickBehavior;
 
 use super::handshake;
 use super::peers::Caller;
+use super::progress::{ByteCount, Counted};
 use super::{Channel, PeerApiKey, frame};
 
 /// Messages that may wait to be sent on one connection.
@@ -35,7 +38,7 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, TransportError>>;
 pub(super) type Outbox = mpsc::Sender<Message>;
 type Pending = Arc<Mutex<BTreeMap<u32, Reply>>>;
 
-/// How long the oldest message of a class may go without an answer.
+/// How long a channel may be silent while an answer is due.
 const fn silence_max(channel: Channel) -> Duration {
     match channel {
         Channel::Heartbeat => Duration::from_secs(1),
@@ -56,7 +59,8 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
         match connect(&caller, node, &address, channel).await {
             Ok(stream) => {
                 caller.contacts.begun(node);
-                carry(stream, inbox, silence_max(channel)).await;
+                let (reader, writer) = stream.into_split();
+                carry(reader, writer, inbox, channel).await;
                 caller.contacts.ended(node);
             }
             Err(why) => {
@@ -109,22 +113,33 @@ async fn connect(
     }
 }
 
-async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_max: Duration) {
-    let (reader, mut writer) = stream.into_split();
+async fn carry(
+    reader: impl AsyncRead + Unpin + Send + 'static,
+    writer: impl AsyncWrite + Unpin,
+    mut inbox: mpsc::Receiver<Message>,
+    channel: Channel,
+) {
+    let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
+    let silence_max = silence_max(channel);
     let pending = Pending::default();
     let mut reading = tokio::spawn(read_answers(reader, Arc::clone(&pending)));
-    let (mut correlation, mut oldest_seen) = (0_u32, None);
+    let (mut correlation, mut seen) = (0_u32, None);
     let mut look = tokio::time::interval(silence_max);
+    // After a long write or a pause of the process, two looks must not follow each other at once.
+    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             _ = &mut reading => break,
             _ = look.tick() => {
                 let oldest = pending.lock().keys().next().copied();
-                if oldest.is_some() && oldest == oldest_seen {
+                // Control answers come in any order: other bytes are no progress of the oldest.
+                let bytes = (channel != Channel::Control).then(|| received.get());
+                let now = oldest.map(|oldest| (oldest, bytes));
+                if now.is_some() && now == seen {
                     break;
                 }
-                oldest_seen = oldest;
+                seen = now;
             }
             message = inbox.recv() => {
                 let Some(message) = message else { break };
@@ -135,9 +150,12 @@ async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_ma
                 pending.lock().insert(correlation, message.reply);
                 let key = message.key.code();
                 let written = frame::write_request(&mut writer, key, correlation, &message.body);
-                // A peer that takes nothing must not keep the silence from being noticed.
-                if !matches!(tokio::time::timeout(silence_max, written).await, Ok(Ok(()))) {
-                    break;
+                tokio::select! {
+                    biased;
+                    written = written => if written.is_err() {
+                        break;
+                    },
+                    () = until_silent(&sent, silence_max) => break,
                 }
             }
         }
@@ -147,12 +165,72 @@ async fn carry(stream: TcpStream, mut inbox: mpsc::Receiver<Message>, silence_ma
     pending.lock().clear();
 }
 
-async fn read_answers(mut reader: OwnedReadHalf, pending: Pending) {
+/// Returns once no byte has moved for `silence_max`.
+async fn until_silent(bytes: &ByteCount, silence_max: Duration) {
+    let mut seen = None;
+    while seen.replace(bytes.get()) != Some(bytes.get()) {
+        tokio::time::sleep(silence_max).await;
+    }
+}
+
+async fn read_answers(mut reader: impl AsyncRead + Unpin, pending: Pending) {
     while let Ok(answer) = frame::read_answer(&mut reader).await {
         let reply = pending.lock().remove(&answer.correlation);
         if let Some(reply) = reply {
-            // Whoever asked may have given up.
+            // The caller may have given up.
             let _ = reply.send(answer.result.map_err(TransportError::Unreachable));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    const STEP_BYTES: usize = 50_000;
+
+    /// A call with 4 MiB each way over a link of 4 Mbit/s that is cut after so many steps of 100 ms.
+    async fn call_over_slow_link(steps: usize) -> Option<Bytes> {
+        let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
+        let (reader, writer) = tokio::io::split(ours);
+        let (outbox, inbox) = mpsc::channel(1);
+        tokio::spawn(carry(reader, writer, inbox, Channel::Replication));
+        let body = Bytes::from(vec![7; 4 << 20]);
+        let (mut request, mut response) = (Vec::new(), Vec::new());
+        let key = PeerApiKey::ReplicaFetch;
+        let written = frame::write_request(&mut request, key.code(), 1, &body).await;
+        written.unwrap();
+        let reply = frame::Reply {
+            correlation: 1,
+            result: Ok(vec![body.clone()]),
+        };
+        frame::write_answer(&mut response, &reply).await.unwrap();
+        tokio::spawn(async move {
+            let reads = request.chunks_mut(STEP_BYTES).map(|chunk| (true, chunk));
+            let writes = response.chunks_mut(STEP_BYTES).map(|chunk| (false, chunk));
+            let moves: Vec<_> = reads.chain(writes).take(steps).collect();
+            for (is_read, chunk) in moves {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                match is_read {
+                    true => drop(theirs.read_exact(chunk).await),
+                    false => drop(theirs.write_all(chunk).await),
+                }
+            }
+            std::future::pending::<()>().await;
+        });
+        let (reply, answer) = oneshot::channel();
+        assert!(outbox.send(Message { key, body, reply }).await.is_ok());
+        answer.await.ok()?.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_link_carries_large_messages_and_a_cut_one_is_given_up() {
+        let answer = call_over_slow_link(usize::MAX).await;
+        assert_eq!(answer.map(|answer| answer.len()), Some(4 << 20));
+        for cut_after in [10, 100] {
+            assert_eq!(call_over_slow_link(cut_after).await, None);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Links that are cut, one way, both ways, and between nodes while clients still reach them.
+//! Links that are cut, one way, both ways, and between nodes while clients still reach them, and
+//! links that are slow.
 
 use chronik_client::Connection;
 use chronik_protocol::Codec;
@@ -6,8 +7,8 @@ use chronik_types::ErrorCode;
 
 use super::super::links::with_links;
 use super::super::load::{Load, TOPIC};
-use super::super::{Cluster, in_time};
-use super::{impatient, replaced};
+use super::super::{Cluster, Told, in_time, topic};
+use super::{SMALL, impatient, replaced};
 use crate::wire::{batch, produce_request, read_partition};
 
 #[test]
@@ -90,4 +91,33 @@ async fn assert_refused(client: &Connection, partition: i32) {
     let code = answer.unwrap().responses[0].partition_responses[0].error_code;
     let code = ErrorCode::from_code(code).unwrap();
     assert!(code.is_retriable(), "{code:?}");
+}
+
+#[test]
+fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
+    with_links("a slow link", async |links| {
+        let mut cluster = Cluster::linked(links, SMALL);
+        cluster.start_all();
+        let client = cluster.client(1).await;
+        client.create_topic(&topic("slow", 5)).await.unwrap();
+        let whole = |told: &Told| told.in_sync(3);
+        cluster.until_all_tell(&[1, 2, 3], &["slow"], whole).await;
+        // One leader, so that the follower gets one response of the largest size.
+        for id in [3, 2] {
+            assert_eq!(cluster.take(id).terminate(), Some(0));
+        }
+        cluster.restart(2);
+        let two = |told: &Told| told.in_sync(2);
+        let told = cluster.until_all_tell(&[1, 2], &["slow"], two).await;
+        for ((_, partition), state) in &told.partitions {
+            let leader = cluster.connect(state.leader as usize).await;
+            let request =
+                produce_request("slow", *partition, batch(Codec::None, &vec![7; 900_000]));
+            let response = leader.call(&request, 9).await.unwrap();
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        }
+        cluster.links().throttle(3, "4mbit").unwrap();
+        cluster.restart(3);
+        cluster.until_all_tell(&[1], &["slow"], whole).await;
+    });
 }
