@@ -2,6 +2,8 @@
 //!
 //! Levels can be changed while the process runs; what was set at start stays below the changes.
 
+mod rate_limit;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -12,6 +14,10 @@ use chrono::{DateTime, Datelike, TimeDelta};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use self::rate_limit::RateLimit;
 
 const OPENRAFT: &str = "openraft";
 
@@ -28,7 +34,7 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     let reload: Reload = if format == "json" {
         let builder = builder.json().flatten_event(true).with_filter_reloading();
         let handle = builder.reload_handle();
-        builder.init();
+        builder.finish().with(RateLimit::default()).init();
         Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
     } else {
         let builder = builder
@@ -36,7 +42,7 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
             .with_ansi(false)
             .with_filter_reloading();
         let handle = builder.reload_handle();
-        builder.init();
+        builder.finish().with(RateLimit::default()).init();
         Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
     };
     Ok(Levels {

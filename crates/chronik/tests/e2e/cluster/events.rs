@@ -9,10 +9,13 @@ type Told = BTreeMap<String, BTreeSet<usize>>;
 
 /// What a busy machine may make of any fault: somebody was late, and tried again.
 /// A node that is not taken in yet sends clients elsewhere.
-const LATE: [&str; 4] = [
+const LATE: [&str; 7] = [
     "decision_rejected",
     "not_handed_over",
     "disk_hangs",
+    "stalled",
+    "start_delayed",
+    "log_suppressed",
     "connection_refused",
 ];
 

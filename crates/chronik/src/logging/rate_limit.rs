@@ -1,0 +1,152 @@
+//! Limits how often one warning or error is logged, and reports how many lines were left out.
+//!
+//! Each place in the code has its own allowance, so a flood of one warning never hides another.
+
+use std::collections::HashMap;
+use std::fmt::{self, Write as _};
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chronik_io::sync::Mutex;
+use tracing::callsite::Identifier;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
+
+/// The allowances count from the first line for this long.
+const WINDOW: Duration = Duration::from_secs(10);
+/// Lines from one place in a window.
+const LINES_MAX: usize = 30;
+/// Lines with the same message and fields in a window.
+const IDENTICAL_MAX: usize = 3;
+
+/// The layer.
+#[derive(Debug, Default)]
+pub(super) struct RateLimit(Arc<Mutex<HashMap<Identifier, Allowance>>>);
+
+/// What one place has logged in its current window.
+#[derive(Debug)]
+struct Allowance {
+    since: Instant,
+    /// A hash of each line.
+    logged: Vec<u64>,
+    /// Lines that were left out and are not reported yet.
+    suppressed: u64,
+}
+
+impl Allowance {
+    const fn new(now: Instant) -> Self {
+        Self {
+            since: now,
+            logged: Vec::new(),
+            suppressed: 0,
+        }
+    }
+
+    fn admit(&mut self, now: Instant, line: u64) -> bool {
+        if now.duration_since(self.since) >= WINDOW {
+            self.since = now;
+            self.logged.clear();
+        }
+        let identical = self.logged.iter().filter(|logged| **logged == line).count();
+        let is_admitted = self.logged.len() < LINES_MAX && identical < IDENTICAL_MAX;
+        match is_admitted {
+            true => self.logged.push(line),
+            false => self.suppressed += 1,
+        }
+        is_admitted
+    }
+}
+
+impl<S: Subscriber> Layer<S> for RateLimit {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let metadata = event.metadata();
+        // The reports themselves are bounded by the number of places.
+        if *metadata.level() > Level::WARN || metadata.target() == module_path!() {
+            return true;
+        }
+        let mut line = Line::default();
+        event.record(&mut line);
+        let (place, now) = (metadata.callsite(), Instant::now());
+        let mut places = self.0.lock();
+        let allowance = places
+            .entry(place.clone())
+            .or_insert_with(|| Allowance::new(now));
+        if allowance.admit(now, line.hash.finish()) {
+            return true;
+        }
+        if allowance.suppressed == 1 {
+            let name = line.event.unwrap_or_else(|| metadata.target().to_owned());
+            let (places, due) = (Arc::clone(&self.0), allowance.since + WINDOW);
+            let reporter = std::thread::Builder::new().spawn(move || {
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                report(&places, &place, &name);
+            });
+            if reporter.is_err() {
+                // The next line tries again.
+                allowance.suppressed = 0;
+            }
+        }
+        false
+    }
+}
+
+fn report(places: &Mutex<HashMap<Identifier, Allowance>>, place: &Identifier, name: &str) {
+    let mut places = places.lock();
+    let count = places
+        .get_mut(place)
+        .map_or(0, |allowance| std::mem::take(&mut allowance.suppressed));
+    drop(places);
+    tracing::warn!(
+        event = "log_suppressed",
+        suppressed_event = name,
+        count,
+        "repeated log lines were left out"
+    );
+}
+
+/// The hash of an event's fields, and its name.
+#[derive(Default)]
+struct Line {
+    hash: DefaultHasher,
+    event: Option<String>,
+}
+
+impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "event" {
+            self.event = Some(value.to_owned());
+        }
+        self.hash.write(value.as_bytes());
+    }
+
+    fn record_debug(&mut self, _: &Field, value: &dyn fmt::Debug) {
+        // Hashing cannot fail.
+        let _ = write!(self, "{value:?}");
+    }
+}
+
+impl fmt::Write for Line {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.hash.write(text.as_bytes());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identical_lines_stop_early_distinct_ones_late_and_the_next_window_starts_anew() {
+        let start = Instant::now();
+        let mut allowance = Allowance::new(start);
+        let identical = (0..1000).filter(|_| allowance.admit(start, 0)).count();
+        assert_eq!(identical, IDENTICAL_MAX);
+        let distinct = (1..=1000).filter(|line| allowance.admit(start, *line));
+        assert_eq!(distinct.count(), LINES_MAX - IDENTICAL_MAX);
+        assert_eq!(allowance.suppressed, 2000 - LINES_MAX as u64);
+        assert!(allowance.admit(start + WINDOW, 0));
+    }
+}
