@@ -585,6 +585,11 @@ impl RaftNode {
         })
     }
 
+    /// From now on this node does not stand for election after a timeout; it still votes.
+    pub fn stop_campaigning(&self) {
+        self.inner.raft.runtime_config().elect(false);
+    }
+
     /// Asks another member to take over.
     pub fn transfer_leadership(&self, to: Member) -> BoxFuture<'_, ()> {
         Box::pin(async move {

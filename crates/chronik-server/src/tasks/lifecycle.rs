@@ -37,6 +37,8 @@ const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// How long the controller may take for a step.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// A registration that still fails after this long is logged.
+const DELAY_WARNING: Duration = Duration::from_secs(10);
 /// For handing over at a stop.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
@@ -63,6 +65,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
     log_first_steps(&node).await;
+    let mut warn_at = Some(node.env.clock.now() + DELAY_WARNING);
     loop {
         let tried = attempt(&node).await;
         let is_duplicate = matches!(
@@ -89,6 +92,9 @@ pub(crate) async fn run(node: Arc<Broker>) {
             Err(Failed::Answer(error)) if error.code == ErrorCode::UnsupportedVersion => {
                 told = Some(error.code);
                 tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not support the cluster's feature levels; run the same version as the other nodes");
+            }
+            Err(failed) if warn_at.take_if(|at| *at <= node.env.clock.now()).is_some() => {
+                tracing::warn!(event = "start_delayed", stage = %node.health.stage(), "this broker cannot join the cluster yet; retrying: {failed}");
             }
             Err(failed) => {
                 tracing::debug!(event = "lifecycle_retry", stage = %node.health.stage(), "{failed}");
@@ -234,7 +240,8 @@ fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStat
 /// Hands over what this broker leads, partitions and the metadata log, if there is somebody to take
 /// it. Nothing acknowledged depends on it, so it gives up soon.
 pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
-    let (image, me) = (node.image(), node.config.node_id);
+    // The published image may not have the other brokers yet.
+    let (image, me) = (Arc::clone(&raft.image().borrow()), node.config.node_id);
     let others: Vec<NodeId> = image
         .brokers()
         .filter(|broker| broker.is_active() && broker.node != me)
@@ -243,6 +250,8 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
     let Some(broker_epoch) = node.broker_epoch().filter(|_| !others.is_empty()) else {
         return;
     };
+    // Otherwise a slow election could give the leadership back to this node.
+    raft.stop_campaigning();
     let left = async {
         if let Err(failed) = set_status(node, broker_epoch, WantedStatus::ShuttingDown).await {
             tracing::warn!(

@@ -130,16 +130,28 @@ async fn the_disk_of_one_node_is_full() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_of_one_node_hangs() {
+    a_disk_hangs(3).await;
+}
+
+/// The first node usually wins the first election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_disk_of_the_controller_hangs() {
+    a_disk_hangs(1).await;
+}
+
+async fn a_disk_hangs(id: usize) {
     let Some(disk) = Filesystem::new("a hung disk in a cluster") else {
         return;
     };
-    let cluster = on_small_disk(&disk, &impatient());
+    let mut cluster = Cluster::with(&impatient());
+    cluster.put_on(&disk, id);
+    cluster.start_all();
     let load = Load::start(&cluster).await;
     let frozen = disk.freeze();
-    replaced(&cluster, &load, 3).await;
+    replaced(&cluster, &load, id).await;
     drop(frozen);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("was_fenced", &[3])];
+    let told: &[(&str, &[usize])] = &[("was_fenced", &[id])];
     let may = &["broker_fenced", "no_leader"];
     cluster.assert_told(told, may).await;
 }
