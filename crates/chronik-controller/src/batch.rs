@@ -4,6 +4,11 @@
 //! in before the next request is decided, and the entry names the decision it rests on. A refused
 //! or validate-only request leaves no trace. A batch that is full refuses more, and the rest is
 //! decided again in the next one.
+//!
+//! A change of a broker touches all its partitions and may exceed one entry. It is then split: the
+//! batch takes as many of its records as fit, and deciding it again yields the rest. The records are
+//! ordered so that every prefix is a valid state: a broker leaves its partitions before it is fenced
+//! or replaced, and is unfenced before it is elected.
 
 use chronik_types::LogIndex;
 
@@ -15,7 +20,7 @@ use crate::record::MetadataRecord;
 use crate::request::ControllerRequest;
 use crate::response::ControllerResponse;
 
-/// A batch that has no room for a request's records.
+/// A batch that has no room for all of a request's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFull {
     /// Whether no batch could hold them, so that trying again is of no use.
@@ -31,6 +36,8 @@ pub struct DecisionBatch<'a> {
     scratch: MetadataImage,
     records: Vec<MetadataRecord>,
     bytes: usize,
+    /// [`MetadataEntry::MAX_LEN`]; less in tests.
+    pub(crate) bytes_max: usize,
 }
 
 impl<'a> DecisionBatch<'a> {
@@ -46,6 +53,7 @@ impl<'a> DecisionBatch<'a> {
             scratch: image.clone(),
             records: Vec::new(),
             bytes: MetadataEntry::OVERHEAD,
+            bytes_max: MetadataEntry::MAX_LEN,
         }
     }
 
@@ -61,18 +69,30 @@ impl<'a> DecisionBatch<'a> {
             .iter()
             .map(MetadataRecord::encoded_len)
             .sum();
-        if self.bytes + bytes > MetadataEntry::MAX_LEN {
-            return Err(BatchFull {
-                never_fits: self.records.is_empty(),
-            });
+        if self.bytes + bytes <= self.bytes_max {
+            self.fill(decision.records);
+            return Ok(decision.response);
         }
-        self.bytes += bytes;
+        if self.records.is_empty() && is_splittable(request) {
+            self.fill(decision.records);
+        }
+        Err(BatchFull {
+            never_fits: self.records.is_empty(),
+        })
+    }
+
+    /// Folds records in until the entry is full.
+    fn fill(&mut self, records: Vec<MetadataRecord>) {
         let mut delta = MetadataDelta::default();
-        for record in &decision.records {
-            self.scratch.replay(self.assumed, record, &mut delta);
+        for record in records {
+            let bytes = self.bytes + record.encoded_len();
+            if bytes > self.bytes_max {
+                return;
+            }
+            self.bytes = bytes;
+            self.scratch.replay(self.assumed, &record, &mut delta);
+            self.records.push(record);
         }
-        self.records.extend(decision.records);
-        Ok(decision.response)
     }
 
     /// How many records there are to write.
@@ -98,4 +118,14 @@ impl<'a> DecisionBatch<'a> {
     pub fn into_entry(self) -> MetadataEntry {
         MetadataEntry::decided(self.decided_on, self.records)
     }
+}
+
+/// Whether the number of the request's records is that of a broker's partitions.
+const fn is_splittable(request: &ControllerRequest) -> bool {
+    matches!(
+        request,
+        ControllerRequest::RegisterBroker(_)
+            | ControllerRequest::UpdateBrokerStatus(_)
+            | ControllerRequest::RemoveBroker { .. }
+    )
 }

@@ -6,6 +6,7 @@
 //! Absent: heartbeats and sessions, which are the leader's own table, and when to write records.
 
 mod brokers;
+mod capacity;
 mod configs;
 mod elections;
 mod features;
@@ -22,6 +23,7 @@ use chronik_types::{
     BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName, Uuid,
 };
 
+use self::capacity::Capacity;
 use crate::election::{Election, Loss, Unclean};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};
@@ -68,6 +70,8 @@ pub struct ControllerSettings {
     pub default_replication_factor: Option<i16>,
     /// `offsets.topic.replication.factor`, where that many brokers are known; otherwise all of them.
     pub offsets_replication_factor: i16,
+    /// The most partition replicas that a request may bring a broker to.
+    pub partitions_per_node_max: usize,
     /// This node.
     pub node: NodeId,
     /// The features that its software supports.
@@ -80,6 +84,7 @@ impl Default for ControllerSettings {
             default_partitions: 1,
             default_replication_factor: None,
             offsets_replication_factor: 3,
+            partitions_per_node_max: usize::MAX,
             node: NodeId::new(0),
             features: Vec::new(),
         }
@@ -116,6 +121,10 @@ impl Controller {
     /// are not removed.
     pub fn set_voters(&mut self, voters: impl IntoIterator<Item = NodeId>) {
         self.voters = voters.into_iter().collect();
+    }
+
+    const fn capacity<'a>(&self, image: &'a MetadataImage) -> Capacity<'a> {
+        Capacity::new(image, self.settings.partitions_per_node_max)
     }
 
     /// Decides one request on the state `image`. An incarnation in the answer assumes that the
@@ -168,7 +177,7 @@ impl Controller {
                 ControllerResponse::ElectLeaders(elections::elect(image, request, out))
             }
             ControllerRequest::AlterPartitionReassignments(request) => {
-                let results = reassignments::alter(image, request, out);
+                let results = reassignments::alter(self, image, request, out);
                 ControllerResponse::AlterPartitionReassignments(results)
             }
             ControllerRequest::BalanceLeaders => {

@@ -46,7 +46,7 @@ impl fmt::Display for EntryTooLarge {
 impl std::error::Error for EntryTooLarge {}
 
 impl MetadataEntry {
-    /// The most bytes an entry may take: enough to fence a broker with 100,000 partitions.
+    /// The most bytes an entry may take. Larger changes of a broker are split (`batch`).
     pub const MAX_LEN: usize = 8 * 1024 * 1024;
 
     /// What an entry takes besides its records, at most.

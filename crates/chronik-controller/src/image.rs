@@ -34,6 +34,8 @@ pub struct MetadataImage {
     pub(crate) collisions: OrdMap<String, TopicName>,
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub(crate) next_producer_id: ProducerId,
+    /// Derived from `topics`; a broker without replicas has no entry.
+    pub(crate) replica_counts: OrdMap<NodeId, usize>,
 }
 
 /// A broker as the cluster knows it.
@@ -188,6 +190,28 @@ impl MetadataImage {
     #[must_use]
     pub fn topic_count(&self) -> usize {
         self.topics.len()
+    }
+
+    /// How many partition replicas are assigned to a broker.
+    #[must_use]
+    pub fn replica_count(&self, node: NodeId) -> usize {
+        self.replica_counts.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Keeps [`Self::replica_count`] current when a partition's replicas change.
+    pub(crate) fn count_replicas(&mut self, before: &[NodeId], after: &[NodeId]) {
+        if before == after {
+            return;
+        }
+        for node in after {
+            *self.replica_counts.entry(*node).or_default() += 1;
+        }
+        for node in before {
+            match self.replica_count(*node) {
+                0 | 1 => self.replica_counts.remove(node),
+                count => self.replica_counts.insert(*node, count - 1),
+            };
+        }
     }
 
     /// The existing topic whose name differs from `name` in `.` and `_` only.

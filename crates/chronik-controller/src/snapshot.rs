@@ -98,6 +98,9 @@ impl MetadataImage {
                     .collisions
                     .insert(topic.name.collision_key(), topic.name.clone());
             }
+            for (_, state) in topic.partitions() {
+                image.count_replicas(&[], &state.replicas);
+            }
             image.topics.insert(topic.id, topic);
         }
         let configs = r.list(|r| {

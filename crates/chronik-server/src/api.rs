@@ -53,6 +53,7 @@ use chronik_types::Instant;
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
+use crate::resources::request_budget::RequestReservation;
 
 /// Every API that clients are served, by key.
 pub(crate) const TABLE: &[Api] = &[
@@ -185,7 +186,7 @@ pub(crate) struct Context {
 /// A request's reservation in the memory budget. It is released when the handler is done, unless
 /// a coordinator takes it over because the response may take long.
 #[derive(Debug)]
-pub(crate) struct RequestMemory(Mutex<Option<Reservation>>);
+pub(crate) struct RequestMemory(Mutex<Option<RequestReservation>>);
 
 impl RequestMemory {
     fn shrink_to(&self, bytes: usize) {
@@ -195,7 +196,7 @@ impl RequestMemory {
     }
 
     /// Takes the reservation over.
-    pub(crate) fn take(&self) -> Option<Reservation> {
+    pub(crate) fn take(&self) -> Option<RequestReservation> {
         self.0.lock().take()
     }
 }

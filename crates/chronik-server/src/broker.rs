@@ -31,6 +31,7 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
+use crate::resources::request_budget::RequestBudget;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
 use crate::telemetry::health::{Health, Stage};
@@ -52,7 +53,7 @@ pub(crate) struct Broker {
     pub(crate) health: Health,
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) metrics: Metrics,
-    pub(crate) request_budget: Budget,
+    pub(crate) request_budget: RequestBudget,
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,
     /// What consumers far behind the end of a log may take of the node.

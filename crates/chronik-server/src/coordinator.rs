@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) use groups::GroupCoordinator;
 
 use crate::replica::manager::ReplicaManager;
-use crate::resources::memory_budget::Reservation;
+use crate::resources::request_budget::RequestReservation;
 
 use served_shard::ServedShard;
 use shard::{Command, ShardTask};
@@ -104,7 +104,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         &self,
         partition: PartitionId,
         request: S::Request,
-        memory: Option<Reservation>,
+        memory: Option<RequestReservation>,
     ) -> Result<S::Reply, ErrorCode> {
         let (reply, answer) = oneshot::channel();
         let asked = Command::Ask(Box::new(request), reply, memory);

@@ -6,6 +6,7 @@ pub(crate) mod bind;
 pub(crate) mod frame_reader;
 mod reply;
 pub(crate) mod reply_writer;
+mod sender_pace;
 
 pub(crate) use frame_reader::Frame;
-pub(crate) use reply::Reply;
+pub(crate) use reply::{REGION_READ_BYTES, Reply};

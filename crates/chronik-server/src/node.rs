@@ -64,6 +64,7 @@ use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::stalls;
 
 /// A clean stop gives up after this long; nothing acknowledged depends on it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -202,7 +203,7 @@ impl Node {
                 duplicate_max: config.registration_timeout,
             },
         );
-        let budgets = budgets::budgets(&config);
+        let budgets = budgets::budgets(&env, &config);
         let groups = GroupCoordinator::new(&env, &config, Arc::clone(&replicas), budgets.groups);
         let groups = Arc::new(groups);
         let broker = Arc::new(Broker {
@@ -409,6 +410,7 @@ fn controller_of(config: &NodeConfig) -> Controller {
         default_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
         offsets_replication_factor: config.groups.offsets_replication_factor,
+        partitions_per_node_max: config.partitions_per_node_max,
         node: config.node_id,
         features: features::supported(),
     })
@@ -420,6 +422,7 @@ fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
     tasks.spawn("lifecycle", async move { lifecycle::run(node).await });
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
+    tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });
 }

@@ -579,6 +579,12 @@ pub const SETTINGS: &[Setting] = &[
         "Interval between automatic preferred leader elections, in seconds.",
     ),
     plain(
+        "chronik.partitions.per.node.max",
+        "50000",
+        Kind::Int(1, i32::MAX as i64),
+        "Maximum number of partition replicas on one node; creating or reassigning partitions beyond it is refused, except for internal topics. The active controller's value applies.",
+    ),
+    plain(
         "socket.request.max.bytes",
         "104857600",
         Kind::Int(1024, i32::MAX as i64),

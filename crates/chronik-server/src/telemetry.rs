@@ -9,4 +9,5 @@ pub(crate) mod log_once;
 pub(crate) mod logger_aliases;
 pub(crate) mod metrics;
 pub(crate) mod scrape;
+pub(crate) mod stalls;
 pub(crate) mod topic_metrics;

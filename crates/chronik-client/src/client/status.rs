@@ -63,7 +63,7 @@ pub struct QuorumReplica {
 }
 
 /// What a node knows of its own metadata.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeImage {
     /// Everything below is in place on the node.
     pub end: Offset,
@@ -75,6 +75,8 @@ pub struct NodeImage {
     pub clock_ahead_ms: i64,
     /// How wrong that may be: half the time that the question took.
     pub clock_error_ms: i64,
+    /// What its requests have been waiting for too long, and for how long.
+    pub stalls: Vec<(String, Duration)>,
 }
 
 /// The room on a node's disk, in bytes.
@@ -195,6 +197,9 @@ impl Client {
             contact_ago: millis(image.leader_contact_ms),
             clock_ahead_ms: image.time_ms - (before + after) / 2,
             clock_error_ms: (after - before).max(0) / 2 + 1,
+            stalls: (image.stalls.iter())
+                .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
+                .collect(),
         }))
     }
 

@@ -209,8 +209,9 @@ pub(super) fn update_status(
             }
             if fenced {
                 push_status(node, false, false, records);
-                elect_leaderless(image, node, records);
             }
+            // Also if it is unfenced already: the elections may take several entries.
+            elect_leaderless(image, node, records);
         }
         WantedStatus::Fenced => {
             if !fenced {
@@ -234,10 +235,10 @@ pub(super) fn update_status(
 /// like it lead to a broker that has room again. It takes no more records of users, so it leaves the
 /// ISR of their topics where enough others are in it: nobody is to wait until it lags.
 fn update_disk(image: &MetadataImage, node: NodeId, full: bool, records: &mut Vec<MetadataRecord>) {
-    if image.broker(node).is_some_and(|broker| broker.disk_full) == full {
-        return;
+    // The partitions are looked at in either case: their changes may take several entries.
+    if image.broker(node).is_some_and(|broker| broker.disk_full) != full {
+        records.push(MetadataRecord::BrokerDiskChanged { node, full });
     }
-    records.push(MetadataRecord::BrokerDiskChanged { node, full });
     let is_active = |node| image.is_active(node);
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);

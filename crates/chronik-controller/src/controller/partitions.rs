@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
+use super::capacity::Capacity;
 use super::topics::{check_assignment, excessive, new_partitions, place_checked};
 use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random, check_broker_epoch, election};
 use crate::election::Loss;
@@ -25,6 +26,7 @@ pub(super) fn create(
         *counts.entry(&topic.name).or_default() += 1;
     }
     let mut answered = BTreeSet::new();
+    let mut capacity = controller.capacity(image);
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         if !answered.insert(topic.name.as_str()) {
@@ -36,7 +38,7 @@ pub(super) fn create(
                 "Duplicate topic name.",
             ))
         } else {
-            create_one(controller, image, topic, random, records)
+            create_one(controller, image, topic, random, &mut capacity, records)
         };
         results.push((topic.name.clone(), result));
     }
@@ -51,6 +53,7 @@ fn create_one(
     image: &MetadataImage,
     request: &CreatePartitionsTopic,
     random: &mut dyn Random,
+    capacity: &mut Capacity<'_>,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
     let topic = image
@@ -103,6 +106,7 @@ fn create_one(
             })?
         }
     };
+    capacity.take(placements.iter().flatten())?;
     records.extend(new_partitions(image, topic.id, first, placements));
     Ok(())
 }

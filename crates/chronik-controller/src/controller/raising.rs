@@ -7,7 +7,7 @@
 //! addition lowers nobody's safety: min ISR does not count it before it is in sync. Absent: topics of
 //! users, which keep what they were given.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_types::{NodeId, PartitionId};
 
@@ -55,17 +55,6 @@ fn is_catching_up(image: &MetadataImage, topic: &TopicImage) -> bool {
     })
 }
 
-/// How many replicas each broker has.
-fn loads_of(image: &MetadataImage) -> BTreeMap<NodeId, usize> {
-    let mut loads = BTreeMap::new();
-    for (_, state) in image.topics().flat_map(TopicImage::partitions) {
-        for node in &state.replicas {
-            *loads.entry(*node).or_default() += 1;
-        }
-    }
-    loads
-}
-
 /// The partition with one replica more: where the disk has room, in another rack if there is one, where
 /// the fewest replicas are. It becomes the preferred leader if the first replica has more to lead: what a
 /// lone node was created with would else be led by that node for ever.
@@ -75,14 +64,12 @@ fn add_replica(
     brokers: &[&BrokerRegistration],
     before: &PartitionRegistration,
 ) -> Option<PartitionRegistration> {
-    let loads = loads_of(image);
     let has = |node: NodeId| before.replicas.contains(&node);
     let racks: BTreeSet<_> = brokers
         .iter()
         .filter(|broker| has(broker.node))
         .filter_map(|broker| broker.rack.as_deref())
         .collect();
-    let load = |node| loads.get(&node).copied().unwrap_or_default();
     let is_rack_taken =
         |broker: &BrokerRegistration| broker.rack.as_deref().is_some_and(|r| racks.contains(r));
     let added = brokers
@@ -90,7 +77,7 @@ fn add_replica(
         .filter(|broker| !has(broker.node))
         .min_by_key(|broker| {
             let is_last = (broker.disk_full, is_rack_taken(broker));
-            (is_last, load(broker.node), broker.node)
+            (is_last, image.replica_count(broker.node), broker.node)
         })?
         .node;
     let mut after = before.clone();

@@ -4,8 +4,9 @@
 
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
+use super::capacity::Capacity;
 use super::topics::{check_replicas, excessive};
-use super::{MAX_RECORDS_PER_USER_REQUEST, election};
+use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, election};
 use crate::election::Election;
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -13,6 +14,7 @@ use crate::request::{AlterPartitionReassignments, PartitionReassignment};
 use crate::response::{ApiError, ItemResult, PartitionResults};
 
 pub(super) fn alter(
+    controller: &Controller,
     image: &MetadataImage,
     request: &AlterPartitionReassignments,
     records: &mut Vec<MetadataRecord>,
@@ -21,11 +23,12 @@ pub(super) fn alter(
     if asked > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());
     }
+    let mut capacity = controller.capacity(image);
     let mut results = Vec::with_capacity(request.topics.len());
     for (name, partitions) in &request.topics {
         let mut answers = Vec::with_capacity(partitions.len());
         for asked in partitions {
-            let result = alter_one(image, request, name, asked);
+            let result = alter_one(image, request, name, asked, &mut capacity);
             answers.push((asked.partition, result.map(|record| records.extend(record))));
         }
         results.push((name.clone(), answers));
@@ -33,12 +36,13 @@ pub(super) fn alter(
     Ok(results)
 }
 
-/// The record that is needed, if any. Who names a partition twice gets what he said last.
+/// The record that is needed, if any. If a partition is named twice, the last one counts.
 fn alter_one(
     image: &MetadataImage,
     request: &AlterPartitionReassignments,
     name: &str,
     asked: &PartitionReassignment,
+    capacity: &mut Capacity<'_>,
 ) -> ItemResult<Option<MetadataRecord>> {
     let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
     let id = asked.partition;
@@ -56,6 +60,9 @@ fn alter_one(
         Some(target) => {
             check_replicas(image, target)?;
             check_factor(request, state, target)?;
+            if !topic.name.is_internal() {
+                capacity.take(target.iter().filter(|node| !state.replicas.contains(node)))?;
+            }
             rules.settle(state, state.reassigned(target))
         }
         None => cancel(&rules, topic, id, state)?,

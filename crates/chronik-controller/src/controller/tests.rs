@@ -1,6 +1,7 @@
 //! Transcripts: requests in, what changed and what was answered out.
 
 mod brokers;
+mod capacity;
 mod elections;
 mod features;
 mod model;
@@ -57,6 +58,7 @@ struct World {
     image: MetadataImage,
     log: Vec<MetadataEntry>,
     lives: u64,
+    entry_bytes_max: usize,
     /// Of brokers that register.
     rack: Option<String>,
     features: Vec<SupportedFeature>,
@@ -70,6 +72,7 @@ impl World {
             image: MetadataImage::default(),
             log: Vec::new(),
             lives: 0,
+            entry_bytes_max: MetadataEntry::MAX_LEN,
             rack: None,
             features: Vec::new(),
         };
@@ -109,9 +112,12 @@ impl World {
 
     fn submit(&mut self, request: ControllerRequest) -> ControllerResponse {
         let mut batch = DecisionBatch::new(&self.controller, &self.image);
-        let response = batch
-            .decide(&request, &mut self.random)
-            .expect("an empty batch has room");
+        batch.bytes_max = self.entry_bytes_max;
+        let Ok(response) = batch.decide(&request, &mut self.random) else {
+            assert!(!batch.is_empty(), "an empty batch has room for a part");
+            self.write(batch.into_entry());
+            return self.submit(request);
+        };
         if batch.is_empty() {
             return response;
         }

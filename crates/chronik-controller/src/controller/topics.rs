@@ -119,6 +119,9 @@ fn create_one(
     } else {
         assigned(image, topic)?
     };
+    if !name.is_internal() {
+        controller.capacity(image).take(replicas.iter().flatten())?;
+    }
     let id = TopicId::new(random.uuid());
     let created = CreatedTopic {
         id,

@@ -186,6 +186,9 @@ impl MetadataImage {
         let Some(topic) = self.topics.remove(&id) else {
             return;
         };
+        for (_, state) in topic.partitions() {
+            self.count_replicas(&state.replicas, &[]);
+        }
         if self.names.get(&topic.name) == Some(&id) {
             self.names.remove(&topic.name);
         }
@@ -221,13 +224,14 @@ impl MetadataImage {
         let Ok(at) = usize::try_from(partition.get()) else {
             return;
         };
-        if at < topic.partitions.len() {
-            topic.partitions.set(at, Arc::new(registration.clone()));
+        let before = if at < topic.partitions.len() {
+            Some(topic.partitions.set(at, Arc::new(registration.clone())))
         } else if at == topic.partitions.len() {
             topic.partitions.push_back(Arc::new(registration.clone()));
+            None
         } else {
             return;
-        }
+        };
         delta
             .topics
             .entry(id)
@@ -239,6 +243,8 @@ impl MetadataImage {
             })
             .partitions
             .insert(partition);
+        let before = before.as_ref().map_or(&[][..], |before| &before.replicas);
+        self.count_replicas(before, &registration.replicas);
     }
 
     fn replay_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {

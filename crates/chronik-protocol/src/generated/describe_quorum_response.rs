@@ -238,6 +238,8 @@ pub struct NodeImage {
     pub high_watermark: i64,
     pub leader_contact_ms: i64,
     pub time_ms: i64,
+    /// v2+, tag 0
+    pub stalls: Vec<NodeStall>,
 }
 
 impl Default for NodeImage {
@@ -248,6 +250,7 @@ impl Default for NodeImage {
             high_watermark: 0,
             leader_contact_ms: -1,
             time_ms: 0,
+            stalls: Vec::new(),
         }
     }
 }
@@ -273,7 +276,10 @@ impl Wire for NodeImage {
         m.high_watermark = d.read()?;
         m.leader_contact_ms = d.read()?;
         m.time_ms = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.stalls),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -284,6 +290,37 @@ impl Wire for NodeImage {
         e.write(&self.high_watermark)?;
         e.write(&self.leader_contact_ms)?;
         e.write(&self.time_ms)?;
+        let tags = e.begin_tags(true);
+        if !self.stalls.is_empty() {
+            e.tagged(tags, 0, &self.stalls)?;
+        }
+        Ok(())
+    }
+}
+
+/// Part of [`DescribeQuorumResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeStall {
+    pub cause: Str,
+    pub waited_ms: i64,
+}
+
+impl Wire for NodeStall {
+    const MIN_WIRE: usize = 10;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.cause = d.read()?;
+        m.waited_ms = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.cause)?;
+        e.write(&self.waited_ms)?;
         e.no_tags(true);
         Ok(())
     }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use chronik_protocol::generated::describe_quorum_request::DescribeQuorumRequest;
 use chronik_protocol::generated::describe_quorum_response::{
-    DescribeQuorumResponse, Listener, Node, NodeImage, PartitionData, ReplicaState, TopicData,
+    DescribeQuorumResponse, Listener, Node, NodeImage, NodeStall, PartitionData, ReplicaState,
+    TopicData,
 };
 use chronik_types::{ErrorCode, Timestamp, Uuid};
 
@@ -20,6 +21,7 @@ use super::{Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
 use crate::settings::Endpoint;
+use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.
 const TOPIC: &str = "__cluster_metadata";
@@ -165,12 +167,17 @@ fn nodes(quorum: &Quorum) -> Vec<Node> {
 
 fn image_of(node: &Broker) -> NodeImage {
     let age = node.image_age();
+    let stalls = Stall::all(&node.env).into_iter().map(|stall| NodeStall {
+        cause: stall.cause.name().into(),
+        waited_ms: millis(stall.waited),
+    });
     NodeImage {
         node_id: node.config.node_id.get(),
         end_offset: offset(age.end),
         high_watermark: offset(age.high_watermark),
         leader_contact_ms: age.contact_ago.map_or(-1, millis),
         time_ms: node.env.clock.wall().as_millis(),
+        stalls: stalls.collect(),
     }
 }
 

@@ -42,7 +42,7 @@ impl Handler for Fetch {
         // than an idle connection would be closed.
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
             .min(node.config.connection_idle_max.unwrap_or(Duration::MAX));
-        let deadline = clock.now() + wait;
+        let mut deadline = clock.now() + wait;
         let rack = Some(request.rack_id.clone()).filter(|rack| !rack.is_empty());
         let limits = ReadLimits {
             bytes: size(request.max_bytes),
@@ -71,6 +71,11 @@ impl Handler for Fetch {
             plan.find_again(&context);
             outcome = plan.read(&context).await;
         }
+        let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
+        let must_yield = async || {
+            clock.sleep_until(yields_from).await;
+            node.request_budget.pressure().until_on().await;
+        };
         // Without partitions there is nothing to wait for: so a client closes its session.
         while !plan.is_empty() && !outcome.is_enough(min_bytes) && clock.now() < deadline {
             outcome.release();
@@ -85,6 +90,7 @@ impl Handler for Fetch {
             tokio::select! {
                 () = waiter.woken() => {}
                 () = clock.sleep_until(deadline) => {}
+                () = must_yield(), if yields_from < deadline => deadline = yields_from,
             }
             outcome = plan.read(&context).await;
         }
@@ -97,6 +103,9 @@ impl Handler for Fetch {
         respond(&context, begun.session.unwrap_or(0), outcome)
     }
 }
+
+/// A parked fetch holds its request's memory, so it is answered after this long if others wait for that.
+const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 
 /// Isolation level "read committed" on the wire.
 const READ_COMMITTED: i8 = 1;

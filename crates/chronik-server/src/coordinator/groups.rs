@@ -15,7 +15,7 @@ use chronik_types::{ErrorCode, PartitionId};
 use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::manager::ReplicaManager;
-use crate::resources::memory_budget::Reservation;
+use crate::resources::request_budget::RequestReservation;
 use crate::settings::NodeConfig;
 use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
@@ -60,7 +60,7 @@ impl GroupCoordinator {
         image: &MetadataImage,
         group: &str,
         request: Request,
-        memory: Option<Reservation>,
+        memory: Option<RequestReservation>,
     ) -> Result<Reply, ErrorCode> {
         let shard = self.place(image, group)?;
         self.runtime.ask(shard, request, memory).await

@@ -31,7 +31,7 @@ use super::warm::Warm;
 use crate::replica::partition::{
     Committed, LeadershipLost, Partition, PartitionError, ProduceError,
 };
-use crate::resources::memory_budget::Reservation;
+use crate::resources::request_budget::RequestReservation;
 
 /// How long an answer waits for its records to be committed, as Kafka's coordinator does.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +46,11 @@ type Respond<R> = oneshot::Sender<Result<R, ErrorCode>>;
 /// What the task is asked.
 pub(super) enum Command<S: ServedShard> {
     /// A client's request, with what it takes of the budget until the shard has taken it over.
-    Ask(Box<S::Request>, Respond<S::Reply>, Option<Reservation>),
+    Ask(
+        Box<S::Request>,
+        Respond<S::Reply>,
+        Option<RequestReservation>,
+    ),
     /// Topics that are no more.
     TopicsDeleted(Vec<(Str, TopicId)>),
     /// The metadata by which this node began to lead. Whoever wrote the log knew no later one.

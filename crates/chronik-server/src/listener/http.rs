@@ -22,6 +22,7 @@ use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
 use crate::settings::Endpoint;
 use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::stalls::Stall;
 
 /// What the pages are made from; the node is there once it is constructed.
 #[derive(Clone)]
@@ -48,7 +49,10 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
     let stage = pages.health.stage();
-    let code = if stage == Stage::Ready {
+    let stalls = pages.node.get().map(|node| Stall::all(&node.env));
+    let stalls = stalls.unwrap_or_default();
+    let is_stalled = stage == Stage::Ready && stalls.iter().any(|stall| stall.is_storage());
+    let code = if stage == Stage::Ready && !is_stalled {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
@@ -58,7 +62,12 @@ async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
         (_, Some(node)) => format!(", {}", node.image_age()),
         _ => String::new(),
     };
-    (code, format!("{stage}{progress}\n"))
+    let mut parts = vec![match is_stalled {
+        true => format!("stalled{progress}"),
+        false => format!("{stage}{progress}"),
+    }];
+    parts.extend(stalls.iter().map(ToString::to_string));
+    (code, parts.join(", ") + "\n")
 }
 
 fn recovery_text(progress: &Progress) -> String {

@@ -19,7 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chronik_io::net::{TcpListener, TcpStream};
-use chronik_io::task;
+use chronik_io::{WaitCause, task};
 
 use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Broker;
@@ -27,7 +27,7 @@ use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
 
-/// Why a connection was closed by us or them.
+/// Why a connection ended.
 enum End {
     Read(ReadEnd),
     Refused(Refused),
@@ -59,14 +59,9 @@ impl End {
 }
 
 /// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
-/// the budget is used up, new clients wait in the kernel's backlog.
+/// the budget is used up, new clients wait, and clients that stall within a request are disconnected.
 pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<str>) {
     loop {
-        let charge = node
-            .connection_budget
-            .reserve(CONNECTION_BYTES)
-            .await
-            .expect("the budget holds at least one connection");
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -76,6 +71,11 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
                 continue;
             }
         };
+        let charge = node
+            .connection_budget
+            .reserve_reported(CONNECTION_BYTES, &node.env, WaitCause::ConnectionSlot)
+            .await
+            .expect("the budget holds at least one connection");
         // A socket for both families has IPv4 addresses inside those of IPv6.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         node.metrics.connection_opened();
@@ -100,16 +100,18 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     let mut connection = Connection {
         reader: FrameReader::new(
             read,
+            node.env.clock.clone(),
             node.request_budget.clone(),
+            node.connection_budget.pressure().clone(),
             node.config.request_bytes_max,
         ),
         writer: ReplyWriter::new(
             write,
             node.connection_budget.clone(),
             [
-                node.request_budget.clone(),
-                node.reply_budget.clone(),
-                node.connection_budget.clone(),
+                node.request_budget.pressure().clone(),
+                node.reply_budget.pressure().clone(),
+                node.connection_budget.pressure().clone(),
             ],
         ),
         info: Arc::new(info),

@@ -1,7 +1,8 @@
-//! Reads frames: a size, then that many bytes, reserved in the budget before they are read.
+//! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
-//! Keeps I14: nothing is allocated by a claimed size before it was checked against the limit of
-//! its API and granted by the budget; a frame without progress ends the connection.
+//! Keeps I14: a claimed size alone reserves nothing. The buffer grows in steps, each at most
+//! [`GROWTH`] times what has arrived. A frame without progress ends the connection, and so does a
+//! slow one while other clients wait for memory or for a connection.
 //! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
 use std::fmt;
@@ -9,11 +10,14 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_io::Clock;
 use chronik_io::net::OwnedReadHalf;
 use chronik_protocol::ApiKey;
 use tokio::io::{AsyncReadExt, BufReader};
 
-use crate::resources::memory_budget::{Budget, Reservation};
+use super::sender_pace::SenderPace;
+use crate::resources::memory_budget::Pressure;
+use crate::resources::request_budget::{RequestBudget, RequestReservation, SMALL_REQUEST_BYTES};
 
 /// Largest frame of anything but Produce, in bytes.
 const FRAME_BYTES_MAX: usize = 8 << 20;
@@ -25,7 +29,9 @@ const HEAD: usize = 8;
 const SMALLEST_FRAME: usize = 8;
 /// Bytes asked of the socket at once: several small requests come with one system call, and large
 /// bodies bypass the buffer. Room for a produce of one record of 1 KiB.
-const READ_BUFFER: usize = 2048;
+const READ_BUFFER: usize = SMALL_REQUEST_BYTES;
+/// The factor by which a frame's buffer grows. Large, so that little is copied.
+const GROWTH: usize = 16;
 
 /// One request as it came.
 #[derive(Debug)]
@@ -37,7 +43,7 @@ pub(crate) struct Frame {
     /// How many bytes of arrays decoding it may allocate; they are part of the reservation.
     pub(crate) memory_max: usize,
     /// Held until the request needs its bytes no more.
-    pub(crate) reservation: Reservation,
+    pub(crate) reservation: RequestReservation,
 }
 
 /// Why a connection's input ended.
@@ -57,6 +63,8 @@ pub(crate) enum ReadEnd {
     },
     /// A frame stopped half way.
     Stalled,
+    /// A frame arrived too slowly while other clients waited.
+    TooSlow,
 }
 
 impl fmt::Display for ReadEnd {
@@ -74,6 +82,9 @@ impl fmt::Display for ReadEnd {
                 "no more bytes of the request arrived for {} s",
                 PROGRESS_TIMEOUT.as_secs()
             ),
+            Self::TooSlow => f.write_str(
+                "the request arrives too slowly while other clients wait for memory or a connection",
+            ),
         }
     }
 }
@@ -82,29 +93,64 @@ impl fmt::Display for ReadEnd {
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     socket: BufReader<OwnedReadHalf>,
-    budget: Budget,
+    budget: RequestBudget,
+    /// Whether new clients wait for a connection.
+    connections: Pressure,
     produce_max: usize,
     head: [u8; HEAD],
     head_filled: usize,
+    clock: Clock,
+    pace: SenderPace,
     body: Option<Body>,
 }
 
 #[derive(Debug)]
 struct Body {
     bytes: BytesMut,
+    /// The size of the buffer's current step.
+    capacity: usize,
     size: usize,
-    memory_max: usize,
-    reservation: Reservation,
+    reservation: RequestReservation,
+}
+
+impl Body {
+    /// Waits for the memory of the next step, and moves the bytes there.
+    async fn grow(&mut self) {
+        let wanted = next_capacity(self.size, self.bytes.len());
+        self.reservation.grow_to(wanted).await;
+        self.capacity = self.reservation.held().min(self.size);
+        let mut bytes = BytesMut::with_capacity(self.capacity);
+        bytes.put_slice(&self.bytes);
+        self.bytes = bytes;
+    }
+}
+
+/// The frame's size, divided by [`GROWTH`] until it is at most that many times what has arrived.
+fn next_capacity(size: usize, arrived: usize) -> usize {
+    let mut capacity = size;
+    while capacity > arrived * GROWTH {
+        capacity = capacity.div_ceil(GROWTH);
+    }
+    capacity
 }
 
 impl FrameReader {
-    pub(crate) fn new(socket: OwnedReadHalf, budget: Budget, produce_max: usize) -> Self {
+    pub(crate) fn new(
+        socket: OwnedReadHalf,
+        clock: Clock,
+        budget: RequestBudget,
+        connections: Pressure,
+        produce_max: usize,
+    ) -> Self {
         Self {
             socket: BufReader::with_capacity(READ_BUFFER, socket),
+            produce_max: produce_max.min(budget.frame_bytes_max()),
             budget,
-            produce_max,
+            connections,
             head: [0; HEAD],
             head_filled: 0,
+            pace: SenderPace::new(clock.now()),
+            clock,
             body: None,
         }
     }
@@ -121,19 +167,9 @@ impl FrameReader {
             self.claimed_size()?;
         }
         if self.body.is_none() {
-            self.body = Some(self.reserve_body().await?);
+            self.body = Some(self.begin_body()?);
         }
-        let Some(body) = &mut self.body else {
-            unreachable!("the body was allocated above")
-        };
-        while body.bytes.len() < body.size {
-            let left = body.size - body.bytes.len();
-            let mut room = (&mut body.bytes).limit(left);
-            let read = self.socket.read_buf(&mut room);
-            if with_progress(read).await? == 0 {
-                return Err(ReadEnd::Io(io::ErrorKind::UnexpectedEof.into()));
-            }
-        }
+        self.fill_body().await?;
         let Some(body) = self.body.take() else {
             unreachable!("the body was filled above")
         };
@@ -141,26 +177,47 @@ impl FrameReader {
         Ok(Frame {
             bytes: body.bytes.freeze(),
             api_key: self.api_key(),
-            memory_max: body.memory_max,
+            memory_max: body.reservation.need() - body.size,
             reservation: body.reservation,
         })
     }
 
     async fn fill_head(&mut self) -> Result<(), ReadEnd> {
         let read = self.socket.read(&mut self.head[self.head_filled..]);
-        let count = if self.head_filled == 0 {
-            read.await.map_err(ReadEnd::Io)?
-        } else {
-            with_progress(read).await?
+        if self.head_filled > 0 {
+            self.head_filled +=
+                in_time(read, &self.clock, self.pace, &self.connections, None).await?;
+            return Ok(());
+        }
+        self.head_filled = read.await.map_err(ReadEnd::Io)?;
+        self.pace = SenderPace::new(self.clock.now());
+        match self.head_filled {
+            0 => Err(ReadEnd::Closed),
+            _ => Ok(()),
+        }
+    }
+
+    async fn fill_body(&mut self) -> Result<(), ReadEnd> {
+        let Some(body) = &mut self.body else {
+            unreachable!("the caller began the body")
         };
-        match count {
-            0 if self.head_filled == 0 => Err(ReadEnd::Closed),
-            0 => Err(ReadEnd::Io(io::ErrorKind::UnexpectedEof.into())),
-            n => {
-                self.head_filled += n;
-                Ok(())
+        while body.bytes.len() < body.size {
+            if body.bytes.len() == body.capacity {
+                body.grow().await;
+                self.pace = SenderPace::new(self.clock.now());
+            }
+            // Disconnecting a client that holds nothing would give nothing back.
+            let memory = (body.reservation.held() > 0).then(|| self.budget.pressure());
+            let left = body.capacity - body.bytes.len();
+            let mut room = (&mut body.bytes).limit(left);
+            let read = self.socket.read_buf(&mut room);
+            let count = in_time(read, &self.clock, self.pace, &self.connections, memory).await?;
+            if count < left {
+                self.pace.received(self.clock.now(), count, body.capacity);
             }
         }
+        body.reservation.complete().await;
+        Ok(())
     }
 
     fn api_key(&self) -> i16 {
@@ -179,8 +236,8 @@ impl FrameReader {
             .ok_or(ReadEnd::InvalidSize(claimed))
     }
 
-    /// Checks the size and waits for its room.
-    async fn reserve_body(&self) -> Result<Body, ReadEnd> {
+    /// Checks the size. The first step of the buffer is part of the connection's own charge.
+    fn begin_body(&self) -> Result<Body, ReadEnd> {
         let size = self.claimed_size()?;
         let api_key = self.api_key();
         let is_produce = api_key == ApiKey::Produce as i16;
@@ -189,23 +246,18 @@ impl FrameReader {
         } else {
             self.produce_max.min(FRAME_BYTES_MAX)
         };
-        let too_large = |max| ReadEnd::TooLarge { size, max, api_key };
         if size > max {
-            return Err(too_large(max));
+            return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        let memory_max = memory_for(is_produce, size);
-        let reservation = self
-            .budget
-            .reserve(size + memory_max)
-            .await
-            .map_err(|_| too_large(self.budget.total()))?;
-        let mut bytes = BytesMut::with_capacity(size);
+        let capacity = size.min(SMALL_REQUEST_BYTES);
+        let mut bytes = BytesMut::with_capacity(capacity);
         bytes.put_slice(&self.head[4..]);
+        let decode_bytes = memory_for(is_produce, size);
         Ok(Body {
             bytes,
+            capacity,
             size,
-            memory_max,
-            reservation,
+            reservation: self.budget.begin(size, decode_bytes, is_produce),
         })
     }
 }
@@ -220,9 +272,51 @@ fn memory_for(is_produce: bool, size: usize) -> usize {
     }
 }
 
-async fn with_progress(read: impl Future<Output = io::Result<usize>>) -> Result<usize, ReadEnd> {
-    match tokio::time::timeout(PROGRESS_TIMEOUT, read).await {
-        Ok(result) => result.map_err(ReadEnd::Io),
-        Err(_) => Err(ReadEnd::Stalled),
+/// Reads at least one byte within a frame, unless the client stalls, or is overdue under pressure.
+async fn in_time(
+    read: impl Future<Output = io::Result<usize>>,
+    clock: &Clock,
+    pace: SenderPace,
+    connections: &Pressure,
+    memory: Option<&Pressure>,
+) -> Result<usize, ReadEnd> {
+    let given_up = async {
+        clock.sleep_until(pace.deadline()).await;
+        // Boxed, so that the task of every connection does not carry these waits.
+        let pressed = Box::pin(async {
+            tokio::select! {
+                biased;
+                () = connections.until_on() => ReadEnd::TooSlow,
+                () = memory.unwrap_or(connections).until_on() => ReadEnd::TooSlow,
+                () = tokio::time::sleep(PROGRESS_TIMEOUT) => ReadEnd::Stalled,
+            }
+        });
+        pressed.await
+    };
+    tokio::select! {
+        biased;
+        read = read => match read.map_err(ReadEnd::Io)? {
+            0 => Err(ReadEnd::Io(io::ErrorKind::UnexpectedEof.into())),
+            count => Ok(count),
+        },
+        end = given_up => Err(end),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_grows_by_what_has_arrived_and_ends_at_the_frames_size() {
+        for size in [2049, 32_768, 32_769, 1 << 20, (64 << 20) - 1] {
+            let (mut arrived, mut steps) = (SMALL_REQUEST_BYTES, 0);
+            while arrived < size {
+                let capacity = next_capacity(size, arrived);
+                assert!(arrived < capacity && capacity <= (arrived * GROWTH).min(size));
+                (arrived, steps) = (capacity, steps + 1);
+            }
+            assert!(steps <= 4, "{size} bytes take {steps} steps");
+        }
     }
 }

@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 /// So much of a file is offered to the socket at once; each page of it is looked up before.
 const SEND_BYTES_MAX: usize = 1 << 20;
 /// So much is read at once of what cannot be sent from the page cache.
-const READ_BYTES_MAX: usize = 256 << 10;
+pub(crate) const REGION_READ_BYTES: usize = 32 << 10;
 
 /// A frame, consumed while it is sent.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Reply {
     /// Brings the next records into memory. After an error the frame cannot be completed.
     pub(super) async fn read(&mut self) -> io::Result<()> {
         if let Some(region) = self.regions.front().map(|(region, _)| region.clone()) {
-            let bytes = task::blocking(move || region.read(READ_BYTES_MAX)).await?;
+            let bytes = task::blocking(move || region.read(REGION_READ_BYTES)).await?;
             let len = bytes.len();
             self.rope.push(bytes);
             self.advance_region(len);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use chronik_io::net::OwnedWriteHalf;
 
 use super::reply::{Reply, Sent};
-use crate::resources::memory_budget::{Budget, Reservation};
+use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 
 /// A reply that the client does not take for this long ends the connection.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -67,14 +67,14 @@ pub(crate) struct ReplyWriter {
     socket: OwnedWriteHalf,
     /// Where room for a reply is taken that brings none.
     unread: Budget,
-    /// Whose waiters make a stalled client end early.
-    shared: [Budget; 3],
+    /// The pools whose waiters get a stalled client disconnected early.
+    shared: [Pressure; 3],
 }
 
 impl ReplyWriter {
     /// `unread` is charged for what a client leaves unread; `shared` are all pools whose waiters
     /// count.
-    pub(crate) fn new(socket: OwnedWriteHalf, unread: Budget, shared: [Budget; 3]) -> Self {
+    pub(crate) fn new(socket: OwnedWriteHalf, unread: Budget, shared: [Pressure; 3]) -> Self {
         Self {
             socket,
             unread,
@@ -143,7 +143,7 @@ impl ReplyWriter {
                     if stalled >= STALL_MAX {
                         return Err(WriteEnd::Stalled);
                     }
-                    if taken < PRESSED_BYTES_MIN && self.shared.iter().any(Budget::is_waited_for) {
+                    if taken < PRESSED_BYTES_MIN && self.shared.iter().any(Pressure::is_on) {
                         return Err(WriteEnd::TooSlow(taken));
                     }
                 }

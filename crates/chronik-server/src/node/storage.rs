@@ -81,7 +81,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         journal_file_bytes: config.journal_file_bytes,
         journal_files_max: config.journal_files_max,
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
-        codec_memory_bytes: super::budgets::budgets(config).codec_bytes,
+        codec_memory_bytes: super::budgets::codec_bytes(config),
         upkeep: BrokerSettings { image, config }.log_maintenance(),
         // Half of what the process may open: connections need the rest.
         open_files_max: config

@@ -1,13 +1,14 @@
-//! The byte budget: everything a client can make us hold is charged here.
+//! Pools of the memory budget: everything that a client can make the node hold is charged to one.
 //!
-//! Keeps I14. First come first served: a waiter is never overtaken, so a large frame is not
-//! starved by small ones. Requests and replies have a pool each, because a request that holds its
-//! own bytes while it waits for room to answer must never wait for other requests like itself.
+//! Keeps I14. A pool here serves its waiters in order, so a large reservation is not starved by small
+//! ones. Requests have a pool of their own (`request_budget`): a request that holds its bytes while
+//! it waits for memory for its response must never wait for other requests like itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use chronik_io::{Env, WaitCause};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// What one open connection costs besides its frames: task, buffers and kernel structures.
 pub(crate) const CONNECTION_BYTES: usize = 8 * 1024;
@@ -16,17 +17,51 @@ pub(crate) const CONNECTION_BYTES: usize = 8 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     pool: Arc<Semaphore>,
-    /// How many callers of [`Budget::reserve`] wait now.
-    waiting: Arc<AtomicUsize>,
+    pressure: Pressure,
     total: usize,
 }
 
-/// A caller that waits; counted until it is dropped.
-struct Waiter<'a>(&'a AtomicUsize);
+/// Whether anything waits for a pool. While it does, slow clients that hold memory are disconnected.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pressure(Arc<PressureState>);
 
-impl Drop for Waiter<'_> {
+#[derive(Debug, Default)]
+struct PressureState {
+    waiting: AtomicUsize,
+    began: Notify,
+}
+
+/// A caller that waits; counted until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Waiting(Pressure);
+
+impl Pressure {
+    pub(super) fn begin(&self) -> Waiting {
+        if self.0.waiting.fetch_add(1, Ordering::SeqCst) == 0 {
+            self.0.began.notify_waiters();
+        }
+        Waiting(self.clone())
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.waiting.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns once something waits.
+    pub(crate) async fn until_on(&self) {
+        loop {
+            let began = self.0.began.notified();
+            if self.is_on() {
+                return;
+            }
+            began.await;
+        }
+    }
+}
+
+impl Drop for Waiting {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        (self.0).0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -53,7 +88,7 @@ impl Budget {
         let total = total.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
         Self {
             pool: Arc::new(Semaphore::new(total)),
-            waiting: Arc::default(),
+            pressure: Pressure::default(),
             total,
         }
     }
@@ -67,25 +102,37 @@ impl Budget {
             return Ok(granted);
         }
         let count = u32::try_from(bytes).map_err(|_| TooLarge)?;
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiter = Waiter(&self.waiting);
+        let _waiting = self.pressure.begin();
         let permit = Arc::clone(&self.pool).acquire_many_owned(count).await;
         Ok(Reservation {
             permit: permit.expect("the pool is never closed"),
         })
     }
 
-    /// Takes `bytes` now or not at all; never while somebody waits, whom the pool's free bytes
-    /// belong to.
+    /// [`Self::reserve`], with the wait recorded so that a long one is reported.
+    pub(crate) async fn reserve_reported(
+        &self,
+        bytes: usize,
+        env: &Env,
+        cause: WaitCause,
+    ) -> Result<Reservation, TooLarge> {
+        if let Some(granted) = self.try_reserve(bytes) {
+            return Ok(granted);
+        }
+        let _wait = env.waiting_for(cause);
+        self.reserve(bytes).await
+    }
+
+    /// Takes `bytes` now or not at all. Free bytes go to the waiters first.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let count = u32::try_from(bytes).ok()?;
         let permit = Arc::clone(&self.pool).try_acquire_many_owned(count).ok()?;
         Some(Reservation { permit })
     }
 
-    /// Whether somebody waits for room.
-    pub(crate) fn is_waited_for(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
+    /// Whether anything waits for this pool.
+    pub(crate) const fn pressure(&self) -> &Pressure {
+        &self.pressure
     }
 
     /// The size of the pool in bytes.
@@ -124,12 +171,12 @@ mod tests {
         let budget = Budget::new(100);
         let held = budget.reserve(60).await.unwrap();
         let mut waiter = Box::pin(budget.reserve(50));
-        assert!(!budget.is_waited_for());
+        assert!(!budget.pressure().is_on());
         assert!(must_wait(&mut waiter).await);
-        assert!(budget.is_waited_for());
+        assert!(budget.pressure().is_on());
         assert!(budget.try_reserve(1).is_none(), "the waiter was overtaken");
         drop(waiter);
-        assert!(!budget.is_waited_for());
+        assert!(!budget.pressure().is_on());
         drop(held);
         assert!(budget.try_reserve(100).is_some());
     }

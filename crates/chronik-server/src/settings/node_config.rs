@@ -76,6 +76,8 @@ pub struct NodeConfig {
     pub retention_check_interval: Duration,
     /// `socket.request.max.bytes`
     pub request_bytes_max: usize,
+    /// `chronik.partitions.per.node.max`.
+    pub partitions_per_node_max: usize,
     /// `connections.max.idle.ms`; `None` never.
     pub connection_idle_max: Option<Duration>,
     /// `fetch.max.bytes`
@@ -237,6 +239,7 @@ impl NodeConfig {
             retention_check_interval: Duration::from_millis(
                 read.parsed("log.retention.check.interval.ms")?,
             ),
+            partitions_per_node_max: read.parsed("chronik.partitions.per.node.max")?,
             request_bytes_max: read.parsed("socket.request.max.bytes")?,
             connection_idle_max: u64::try_from(idle).ok().map(Duration::from_millis),
             fetch_bytes_max: read.parsed("fetch.max.bytes")?,

@@ -1,6 +1,6 @@
 //! Sends the leaders' ISR changes to the controller (AlterPartition) and returns the results.
 //!
-//! All queued proposals go in one request, one request at a time. An unknown outcome is reported as
+//! Queued proposals go together, one request at a time. An unknown outcome is reported as
 //! REQUEST_TIMED_OUT, and the leader then repeats its proposal.
 
 use std::collections::BTreeMap;

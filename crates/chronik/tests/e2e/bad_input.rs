@@ -5,7 +5,10 @@ mod batches;
 mod frames;
 mod half_open;
 mod mutated;
+mod stalled;
 mod unread;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::node::Node;
 
@@ -34,4 +37,16 @@ fn assert_bounded(node: &Node, budget: usize) {
     let max = (REST_MIB << 10) + (budget >> 10);
     println!("VmHWM {kib} KiB of {max}");
     assert!(kib < max, "VmHWM is {kib} KiB, the bound {max}");
+}
+
+/// Lets this process open thousands of connections.
+fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Nofile, raised).unwrap();
+    let enough = limit.maximum.is_none_or(|max| max > 10_000);
+    assert!(enough, "ulimit -Hn is {:?}", limit.maximum);
 }

@@ -21,6 +21,7 @@ mod readme;
 mod retention;
 mod sample;
 mod small_volumes;
+mod stalls;
 mod stop;
 mod traffic;
 mod wire;

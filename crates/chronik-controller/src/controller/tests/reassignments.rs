@@ -32,7 +32,7 @@ impl World {
     }
 
     /// Gives the first partition other replicas, or takes that back.
-    fn reassign(&mut self, name: &str, replicas: Option<&[i32]>) -> String {
+    pub(super) fn reassign(&mut self, name: &str, replicas: Option<&[i32]>) -> String {
         self.ask_to_reassign((name, 0), replicas, true)
     }
 

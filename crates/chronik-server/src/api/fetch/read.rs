@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
+use chronik_io::WaitCause;
+use chronik_log::FileRegion;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
@@ -14,6 +16,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId
 
 use super::{Context, size};
 use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
+use crate::net::REGION_READ_BYTES;
 use crate::replica::error_code::{may_be_outdated, of_partition};
 use crate::replica::partition::{
     CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
@@ -66,6 +69,9 @@ impl From<PartitionError> for Refusal {
     }
 }
 
+/// What a partition takes in a response besides its records, at most.
+const PARTITION_HEADER_BYTES: usize = 128;
+
 /// What one look found.
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -86,6 +92,20 @@ impl Outcome {
     /// Whether the client is to be answered now.
     pub(super) fn is_enough(&self, min_bytes: usize) -> bool {
         self.has_error || self.bytes >= min_bytes
+    }
+
+    /// Keeps only the memory that the response takes until it is sent. Records that are sent from
+    /// their file take none, so consumers that do not read them keep no other consumer waiting.
+    fn shrink(&mut self) {
+        let regions = self
+            .answers
+            .iter()
+            .filter_map(|answer| answer.region.as_ref());
+        let in_files: usize = regions.map(FileRegion::len).sum();
+        let in_memory = self.bytes - in_files + self.answers.len() * PARTITION_HEADER_BYTES;
+        if let Some(held) = &mut self.held {
+            held.shrink_to(in_memory + in_files.min(REGION_READ_BYTES));
+        }
     }
 
     /// Lets go of everything: a parked fetch holds no payload.
@@ -149,13 +169,16 @@ impl Plan {
         let mut outcome = Outcome::default();
         let wanted = self.wanted();
         if wanted > 0 {
-            outcome.held = context.node.reply_budget.reserve(wanted).await.ok();
+            let (budget, env) = (&context.node.reply_budget, &context.node.env);
+            let reserved = budget.reserve_reported(wanted, env, WaitCause::ResponseMemory);
+            outcome.held = reserved.await.ok();
         }
         for partition in &self.partitions {
             let answer = self.read_partition(context, partition, &mut outcome).await;
             outcome.bytes += answer.bytes();
             outcome.answers.push(answer);
         }
+        outcome.shrink();
         outcome
     }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use chronik_types::TopicId;
 
 use crate::broker::Broker;
-use crate::telemetry::log_metrics;
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::scrape::Scrape;
+use crate::telemetry::{log_metrics, stalls};
 
 /// The media type of what `prometheus-client` writes.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -19,6 +19,7 @@ pub(super) async fn render(node: &Broker) -> String {
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.image_age().add_metrics(&mut scrape);
+    stalls::add_metrics(&mut scrape, &node.env);
     node.metrics.render(scrape)
 }
 

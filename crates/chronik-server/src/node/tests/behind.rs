@@ -54,11 +54,14 @@ async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedSta
 /// The error codes of a request's answer, those of success too.
 async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
+    let bytes = frame.into_bytes().slice(4..);
+    let mut reservation = node.request_budget.begin(bytes.len(), 1 << 20, false);
+    reservation.complete().await;
     let frame = Frame {
-        bytes: frame.into_bytes().slice(4..),
+        bytes,
         api_key: R::KEY.code(),
         memory_max: 1 << 20,
-        reservation: node.request_budget.try_reserve(1 << 20).unwrap(),
+        reservation,
     };
     let connection = Arc::new(ConnectionInfo {
         listener: "PLAINTEXT".into(),

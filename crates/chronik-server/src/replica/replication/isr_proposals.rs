@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller::MAX_RECORDS_PER_USER_REQUEST;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_replication::IsrProposal;
 use tokio::sync::Notify;
@@ -29,10 +30,14 @@ impl Proposals {
         self.wake.notify_one();
     }
 
-    /// Waits for a proposal, then takes all that are queued.
+    /// Waits for a proposal, then takes those that are queued, as many as one request may have.
     pub(crate) async fn take(&self) -> Waiting {
         loop {
-            let taken = std::mem::take(&mut *self.lock());
+            let taken: Waiting = {
+                let mut waiting = self.lock();
+                let first = std::iter::from_fn(|| waiting.pop_first());
+                first.take(MAX_RECORDS_PER_USER_REQUEST).collect()
+            };
             if !taken.is_empty() {
                 return taken;
             }

@@ -1,7 +1,7 @@
 //! What is wrong with a cluster, and why: a pure look at an [`Overview`].
 //!
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
-//! behind, without room or in another cluster, a partition that refuses writes or has fewer replicas in
+//! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
 //! sync than it has. A remark does not: topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker.
 
@@ -175,6 +175,16 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     if node.is_full() {
         problems.push("has a full disk".to_owned());
     }
+    let stalls = overview
+        .image_of(id)
+        .into_iter()
+        .flat_map(|image| &image.stalls);
+    problems.extend(stalls.map(|(cause, waited)| {
+        format!(
+            "has requests that have waited {} for {cause}",
+            span(*waited)
+        )
+    }));
     let (Ok(quorum), Some(replica)) = (&overview.quorum, &node.replica) else {
         return problems;
     };

@@ -8,7 +8,7 @@ use chronik_client::Connection;
 use expect_test::expect;
 
 use super::{BUDGET, assert_bounded, start};
-use crate::node::data_dir;
+use crate::node::{data_dir, field};
 use crate::wire::{assert_serves, connect, create_topic, fetch_request, frame, header, send};
 
 fn metadata(body: &[u8]) -> Vec<u8> {
@@ -85,7 +85,7 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
     expect![[r#"
         negative size: invalid request size of -1 bytes
         size 0: invalid request size of 0 bytes
-        size of 2 GiB: a request of 2147483647 bytes for API key 0 exceeds the limit of 104857600
+        size of 2 GiB: a request of 2147483647 bytes for API key 0 exceeds the limit of 16777216
         size below a header: invalid request size of 2 bytes
         unknown api: unknown API key 999
         an api for brokers only: AlterPartition version 2 is not supported
@@ -159,4 +159,21 @@ async fn a_fetch_that_would_wait_for_weeks_is_answered_when_its_connection_count
     let response = connection.call(&request, 11).await.unwrap();
     let data = &response.responses[0].partitions[0];
     assert_eq!((data.error_code, data.high_watermark), (0, 0));
+}
+
+#[test]
+fn a_flood_of_one_warning_is_logged_in_part_and_the_rest_is_counted() {
+    let dir = data_dir();
+    let node = start(&dir, "");
+    for _ in 0..200 {
+        send(&node.kafka, &(-1_i32).to_be_bytes());
+    }
+    let (mut lines, mut reported) = (0, 0);
+    while reported < 200 {
+        let line = node.wait_for_line("event=\"connection_refused\"");
+        lines += 1;
+        reported += field(&line, "count=").map_or(1, |count| count.parse().unwrap());
+    }
+    assert_eq!(reported, 200);
+    assert!(lines < 200, "every warning was logged");
 }

@@ -1,31 +1,17 @@
 //! Thousands of connections that begin a request and never go on.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
+use super::raise_open_files;
 use crate::node::{Node, data_dir};
-use crate::wire::assert_serves;
+use crate::wire::{READ_MAX, assert_serves};
 
 const CONNECTIONS: usize = 5_000;
 
-fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    setrlimit(Resource::Nofile, raised).unwrap();
-    let enough = limit
-        .maximum
-        .is_none_or(|max| max as usize > CONNECTIONS + 1_000);
-    assert!(enough, "ulimit -Hn is {:?}", limit.maximum);
-}
-
-/// The bound for a new client is a second. Five are failed on here, so that a busy
-/// machine does not; a node that did not accept would answer never.
+/// A new client is served within a second. The test allows five, for a busy machine; a node that did
+/// not accept would never answer.
 #[tokio::test]
 async fn five_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
     raise_open_files();
@@ -46,9 +32,11 @@ async fn five_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_
     let each = (node.vm_hwm_kib() - before) as f64 / half_open.len() as f64;
     println!("{each:.2} KiB a connection");
     assert!(each < 10.0, "{each:.2} KiB a connection");
-    for _ in &half_open {
-        let line = node.wait_for_line("event=\"connection_refused\"");
-        let reason = "closing a client connection: no more bytes of the request arrived for 30 s";
-        assert!(line.contains(reason), "{line}");
+    for mut socket in &half_open {
+        socket.set_read_timeout(Some(READ_MAX)).unwrap();
+        assert_eq!(socket.read(&mut [0]).unwrap(), 0, "the node closes it");
     }
+    let line = node.wait_for_line("event=\"connection_refused\"");
+    let reason = "closing a client connection: no more bytes of the request arrived for 30 s";
+    assert!(line.contains(reason), "{line}");
 }

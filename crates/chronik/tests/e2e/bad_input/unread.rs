@@ -14,6 +14,9 @@ use crate::wire::{assert_serves, batch, create_topic, fetch_request, produce, re
 /// The pool of replies is five sixteenths of it, and one fetch takes a quarter of that at most.
 const BUDGET: usize = 16 << 20;
 
+/// The resource type of a group's configuration.
+const GROUP: i8 = 32;
+
 const TOO_SLOW: &str = "of its response in 1 s while other requests wait for memory";
 
 /// A client with little room in its kernel that writes requests for as long as it can, and reads
@@ -25,8 +28,8 @@ async fn never_reading(address: String, request: Bytes) {
     while stream.write_all(&request).await.is_ok() {}
 }
 
-/// Four unread fetches take the whole pool of replies. Whoever waits for room in it gets it
-/// within seconds, not after the half minute that an unread reply may stand otherwise.
+/// Six unread fetches take the whole pool of replies. A consumer that waits for memory gets it
+/// within seconds, not after the half minute that an unread reply may otherwise stay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
     let dir = data_dir();
@@ -39,13 +42,14 @@ async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
         let answer = produce(&connection, "unread", records).await;
         assert_eq!(answer, Some((0, offset)));
     }
-    let fetch = encode_request(1, None, 11, &fetch_request("unread", 0, 16 << 20))
+    // A batch above the limit of its fetch is copied; others are sent from their file.
+    let fetch = encode_request(1, None, 11, &fetch_request("unread", 0, 800 << 10))
         .unwrap()
         .into_bytes();
-    for _ in 0..6 {
+    for _ in 0..9 {
         tokio::spawn(never_reading(node.kafka.clone(), fetch.clone()));
     }
-    // Two of them wait for room already.
+    // Three of them wait for memory already.
     node.wait_for_line(TOO_SLOW);
     for _ in 0..3 {
         assert_eq!(read_all(&connection, "unread").await.len(), 4);
@@ -59,18 +63,19 @@ async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
 async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
-    let names = (0..6_500).map(|i| m::metadata_request::MetadataRequestTopic {
-        name: Some(format!("no-topic-of-this-name-{i}").into()),
-        ..Default::default()
+    // A small request, so that nothing waits for memory: that would disconnect the clients sooner.
+    let groups = (0..190).map(|i| m::describe_configs_request::DescribeConfigsResource {
+        resource_type: GROUP,
+        resource_name: i.to_string().into(),
+        configuration_keys: None,
     });
-    let request = m::MetadataRequest {
-        topics: Some(names.collect()),
-        allow_auto_topic_creation: false,
+    let request = m::DescribeConfigsRequest {
+        resources: groups.collect(),
         ..Default::default()
     };
-    let request = encode_request(1, None, 4, &request).unwrap().into_bytes();
-    // Each leaves a reply of 220 KiB unread, and the connections' pool is 3 MiB.
-    for _ in 0..20 {
+    let request = encode_request(1, None, 3, &request).unwrap().into_bytes();
+    // Each leaves a reply of more than 100 KiB unread, and the connections' pool is 3 MiB.
+    for _ in 0..32 {
         tokio::spawn(never_reading(node.kafka.clone(), request.clone()));
     }
     node.wait_for_line("bytes of its response, and the memory budget cannot hold them");

@@ -44,6 +44,7 @@ fn healthy() -> Overview {
         }),
         replica: Some(replica(id)),
         image: Some(Ok(NodeImage {
+            stalls: Vec::new(),
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,

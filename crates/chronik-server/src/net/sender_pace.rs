@@ -1,0 +1,65 @@
+//! Decides when the sender of an incomplete request counts as slow.
+//!
+//! A request has a deadline, and each byte that arrives moves it on. The deadline of a stalled
+//! sender passes after [`GRACE`], that of a slow one later, and that of a fast one never, so the
+//! slowest senders are overdue first. An overdue sender is disconnected only while others wait.
+
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+/// The longest pause that a sender can save up for. Longer than one TCP retransmission.
+const GRACE: Duration = Duration::from_millis(300);
+/// A sender keeps up if it fills the memory that it holds in this time: the clients' request timeout.
+const FILL_TIME: Duration = Duration::from_secs(30);
+
+/// The pace of one request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SenderPace {
+    deadline: Instant,
+}
+
+impl SenderPace {
+    /// For a request that has just begun, or has just been given memory.
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            deadline: now + GRACE,
+        }
+    }
+
+    /// `bytes` have arrived in a buffer of `capacity` bytes.
+    pub(super) fn received(&mut self, now: Instant, bytes: usize, capacity: usize) {
+        let nanos = FILL_TIME.as_nanos() * bytes as u128 / capacity.max(1) as u128;
+        let earned = u64::try_from(nanos).map_or(GRACE, Duration::from_nanos);
+        self.deadline = (self.deadline.max(now) + earned.min(GRACE)).min(now + GRACE);
+    }
+
+    /// When the sender is overdue unless more arrives.
+    pub(super) const fn deadline(self) -> Instant {
+        self.deadline
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When a sender that sends so many bytes of a 3 MB request every 100 ms is overdue.
+    fn overdue_after_ms(bytes: usize) -> Option<u64> {
+        let start = Instant::default();
+        let mut pace = SenderPace::new(start);
+        (100..30_000).step_by(100).find(|ms| {
+            let now = start + Duration::from_millis(*ms);
+            let is_overdue = pace.deadline() < now;
+            pace.received(now, bytes, 3_000_000);
+            is_overdue
+        })
+    }
+
+    #[test]
+    fn the_slowest_senders_are_overdue_first_and_fast_ones_never() {
+        let overdue = [0, 1, 5_000, 9_000, 10_000, 1_000_000].map(overdue_after_ms);
+        let expected = [Some(400), Some(400), Some(600), Some(2_200), None, None];
+        assert_eq!(overdue, expected);
+    }
+}

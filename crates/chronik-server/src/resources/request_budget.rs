@@ -1,0 +1,224 @@
+//! The part of the memory budget for requests. A request is charged as its bytes arrive.
+//!
+//! Keeps I14. The rules that decide which request may grow are in [`ledger`].
+//! Absent: disconnecting slow senders while others wait, which `net::frame_reader` does.
+
+mod ledger;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_io::{Env, Wait, WaitCause};
+use tokio::sync::oneshot;
+
+use self::ledger::{Claim, Key, Ledger};
+use super::memory_budget::{Pressure, Waiting};
+
+/// A request of at most this many bytes is small: it is read before it is charged, and larger
+/// requests leave memory free for it.
+pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
+
+/// The pool. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestBudget(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    env: Env,
+    total: usize,
+    next_id: AtomicU64,
+    ledger: Mutex<Ledger<oneshot::Sender<usize>>>,
+    pressure: Pressure,
+}
+
+/// The memory of one request; given back when dropped.
+#[derive(Debug)]
+pub(crate) struct RequestReservation {
+    budget: RequestBudget,
+    claim: Claim,
+    is_complete: bool,
+    queued: Option<Box<Queued>>,
+}
+
+#[derive(Debug)]
+struct Queued {
+    granted: oneshot::Receiver<usize>,
+    _pressure: Waiting,
+    _wait: Wait,
+}
+
+impl RequestBudget {
+    pub(crate) fn new(env: Env, total: usize) -> Self {
+        Self(Arc::new(Shared {
+            env,
+            total,
+            next_id: AtomicU64::new(0),
+            ledger: Mutex::new(Ledger::new(total)),
+            pressure: Pressure::default(),
+        }))
+    }
+
+    /// The size of the pool in bytes.
+    pub(crate) fn total(&self) -> usize {
+        self.0.total
+    }
+
+    /// Bytes taken now.
+    pub(crate) fn used(&self) -> usize {
+        self.0.ledger.lock().used()
+    }
+
+    /// Whether requests wait for this pool.
+    pub(crate) fn pressure(&self) -> &Pressure {
+        &self.0.pressure
+    }
+
+    /// The largest frame that the pool can hold, in bytes.
+    pub(crate) fn frame_bytes_max(&self) -> usize {
+        self.0.total / 3 * 2
+    }
+
+    /// An empty reservation for a frame of `size` bytes, at most [`Self::frame_bytes_max`], and for
+    /// as much of `decode_bytes` as one request may have.
+    pub(crate) fn begin(
+        &self,
+        size: usize,
+        decode_bytes: usize,
+        is_produce: bool,
+    ) -> RequestReservation {
+        let total = self.0.total;
+        assert!(size <= self.frame_bytes_max(), "the caller checked");
+        let need = (size + decode_bytes).min(total - total / 4);
+        let is_large = size > SMALL_REQUEST_BYTES;
+        let headroom = match (is_large, is_produce) {
+            (true, _) => total / 32 + need.min(total / 16),
+            // Writes that wait for a disk must leave room for the requests that diagnose it.
+            (false, true) => total / 64,
+            (false, false) => 0,
+        };
+        let id = self.0.next_id.fetch_add(1, Ordering::Relaxed);
+        RequestReservation {
+            budget: self.clone(),
+            claim: Claim {
+                key: Key { is_large, id },
+                need,
+                headroom,
+                held: 0,
+            },
+            is_complete: false,
+            queued: None,
+        }
+    }
+
+    /// Changes the ledger and wakes the waiters that fit afterwards.
+    fn change(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<usize>>)) {
+        let mut ledger = self.0.ledger.lock();
+        change(&mut ledger);
+        // Under the lock, so that a reservation that is dropped finds either its place or its grant.
+        for (waiter, held) in ledger.grant() {
+            let sent = waiter.send(held);
+            sent.expect("a reservation leaves the queue before it drops its receiver");
+        }
+    }
+}
+
+impl RequestReservation {
+    /// The bytes that the complete request takes.
+    pub(crate) const fn need(&self) -> usize {
+        self.claim.need
+    }
+
+    /// The bytes held now.
+    pub(crate) const fn held(&self) -> usize {
+        self.claim.held
+    }
+
+    /// Waits until at least `bytes` are held. Cancel-safe: the request keeps its place in the queue.
+    pub(crate) async fn grow_to(&mut self, bytes: usize) {
+        while self.claim.held < bytes {
+            match &mut self.queued {
+                Some(queued) => {
+                    let held = (&mut queued.granted).await;
+                    self.claim.held = held.expect("the ledger answers every waiter that stays");
+                    self.queued = None;
+                }
+                None => self.grow_or_queue(bytes),
+            }
+        }
+    }
+
+    fn grow_or_queue(&mut self, bytes: usize) {
+        let shared = &self.budget.0;
+        let mut ledger = shared.ledger.lock();
+        if let Some(held) = ledger.try_grow(self.claim, bytes) {
+            self.claim.held = held;
+            return;
+        }
+        let (sender, granted) = oneshot::channel();
+        ledger.wait(self.claim, bytes, sender);
+        drop(ledger);
+        self.queued = Some(Box::new(Queued {
+            granted,
+            _pressure: shared.pressure.begin(),
+            _wait: shared.env.waiting_for(WaitCause::RequestMemory),
+        }));
+    }
+
+    /// The frame has arrived: waits for the memory that decoding needs. Cancel-safe.
+    pub(crate) async fn complete(&mut self) {
+        self.grow_to(self.claim.need).await;
+        self.budget.0.ledger.lock().complete(self.claim.held);
+        self.is_complete = true;
+    }
+
+    /// Gives back what a complete request holds above `bytes`.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        assert!(self.is_complete, "only a complete request shrinks");
+        let above = self.claim.held.saturating_sub(bytes);
+        self.claim.held -= above;
+        self.budget.change(|ledger| ledger.release(above));
+    }
+}
+
+impl Drop for RequestReservation {
+    fn drop(&mut self) {
+        self.budget.change(|ledger| {
+            let mut held = self.claim.held;
+            if let Some(queued) = &mut self.queued {
+                ledger.cancel(self.claim.key);
+                held = queued.granted.try_recv().unwrap_or(held);
+            }
+            if !self.is_complete {
+                ledger.complete(held);
+            }
+            ledger.release(held);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::testing;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_keeps_its_place_when_cancelled_and_returns_an_unused_grant() {
+        let env = testing::env();
+        let budget = RequestBudget::new(env.clone(), 96 << 10);
+        let mut first = budget.begin(60 << 10, 0, true);
+        first.complete().await;
+        let mut second = budget.begin(60 << 10, 0, true);
+        let waited = tokio::time::timeout(Duration::from_secs(1), second.complete()).await;
+        assert!(waited.is_err() && budget.pressure().is_on());
+        assert!(env.waits.oldest(WaitCause::RequestMemory).is_some());
+        budget.begin(100, 4096, false).complete().await;
+        drop(first);
+        assert_eq!(budget.used(), 60 << 10, "granted while it is not polled");
+        drop(second);
+        assert_eq!(budget.used(), 0);
+        assert!(!budget.pressure().is_on());
+    }
+}

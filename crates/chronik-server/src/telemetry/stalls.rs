@@ -1,0 +1,86 @@
+//! Finds the waits of requests that have lasted too long, for the log, `/readyz`, `/metrics` and
+//! `chronik cluster status`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use chronik_io::{Env, WaitCause};
+use chronik_types::Instant;
+
+use super::scrape::Scrape;
+
+/// A wait that lasts this long is a stall.
+const STALL_AFTER: Duration = Duration::from_secs(4);
+/// How often the waits are looked at for the log.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest current wait for one cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stall {
+    pub(crate) cause: WaitCause,
+    pub(crate) waited: Duration,
+}
+
+impl Stall {
+    /// The stalls of a node now.
+    pub(crate) fn all(env: &Env) -> Vec<Self> {
+        let now = env.clock.now();
+        let waits = WaitCause::ALL.into_iter().filter_map(|cause| {
+            let waited = now.since(env.waits.oldest(cause)?);
+            Some(Self { cause, waited })
+        });
+        waits.filter(|wait| wait.waited >= STALL_AFTER).collect()
+    }
+
+    /// Whether the node is not ready. Clients can cause the waits for memory and connections, and
+    /// must not be able to take a node out of its load balancer.
+    pub(crate) const fn is_storage(self) -> bool {
+        !matches!(
+            self.cause,
+            WaitCause::RequestMemory
+                | WaitCause::ResponseMemory
+                | WaitCause::CodecMemory
+                | WaitCause::ConnectionSlot
+        )
+    }
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (seconds, cause) = (self.waited.as_secs(), self.cause);
+        write!(f, "requests have waited {seconds} s for {cause}")
+    }
+}
+
+/// For `/metrics`.
+pub(crate) fn add_metrics(scrape: &mut Scrape, env: &Env) {
+    let longest = Stall::all(env).into_iter().map(|stall| stall.waited).max();
+    let help = "How long the oldest stalled request has waited; 0 below four seconds.";
+    scrape.gauge("stall_seconds", help, longest.unwrap_or_default().as_secs());
+}
+
+/// Logs when a stall begins and ends. Runs until it is aborted.
+pub(crate) async fn log(env: Env) {
+    // By cause: when the stall was first seen, and whether it was logged.
+    let mut seen: BTreeMap<WaitCause, (Instant, bool)> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let (stalls, now) = (Stall::all(&env), env.clock.now());
+        seen.retain(|cause, (since, is_logged)| {
+            let lasts = stalls.iter().any(|stall| stall.cause == *cause);
+            if !lasts && *is_logged {
+                let seconds = (now.since(*since) + STALL_AFTER).as_secs();
+                tracing::info!(event = "stall_ended", %cause, seconds, "requests are no longer stalled");
+            }
+            lasts
+        });
+        for stall in stalls {
+            // Only at the second look: after a pause of the process every wait looks long.
+            let (since, is_logged) = seen.entry(stall.cause).or_insert((now, false));
+            if *since < now && !std::mem::replace(is_logged, true) {
+                tracing::warn!(event = "stalled", cause = %stall.cause, "{stall}");
+            }
+        }
+    }
+}
