@@ -47,7 +47,6 @@ pub(crate) fn message(payload: &(dyn Any + Send)) -> &str {
 }
 
 /// Whether the caller runs as isolated work.
-#[cfg(not(feature = "sim"))]
 pub(crate) fn is_isolated() -> bool {
     IS_ISOLATED.get()
 }

@@ -116,9 +116,8 @@ def dump_producer_snapshot(context):
 
 @test("java.dump_compacted_log", RECORDS, PROGRAM, seconds_max=150, files=True)
 def dump_compacted_log(context):
-    """After compaction every batch and index is still sound, offsets grow, and of each key the last record is there.
-    The cleaner comes by itself, 15 s after it last looked."""
-    config = {"segment.bytes": str(SEGMENT_BYTES), "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
+    """After compaction every batch and index is still sound, offsets grow, and of each key the last record is there."""
+    config = {"segment.bytes": str(SEGMENT_BYTES), "min.cleanable.dirty.ratio": "0.01"}
     topic = confluent.create_topic(context, "dumped-compacted", config=config)
     folder, sent, now = os.path.join(context.data_dir, f"{topic}-0"), [], int(time.time() * 1000)
     for seed, codec in enumerate(CODECS * 3):
@@ -127,6 +126,8 @@ def dump_compacted_log(context):
         offsets = kafka_python.produce(context, topic, more, compression_type=kafka_python.codec_name(codec))
         assert offsets == list(range(len(sent), len(sent) + len(more))), offsets
         sent += more
+    # Only now, so that one pass compacts everything and the files then stay as they are.
+    confluent.set_config(context, "topic", topic, "cleanup.policy", "compact")
     # Four segments were written; the active one stays, and little of the others.
 
     def size():

@@ -207,7 +207,8 @@ impl Segment {
         self.since_index = header.size as u64;
         let relative = self.relative(last);
         let pushed = self.offsets.push(disk, OffsetEntry { relative, position });
-        pushed.and(self.push_time(shared))
+        let time_pushed = self.push_time(shared);
+        pushed.and(time_pushed)
     }
 
     fn push_time(&mut self, shared: &Shared) -> Result<(), FileError> {

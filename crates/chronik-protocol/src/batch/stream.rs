@@ -292,7 +292,7 @@ impl<'a> RecordStream<'a> {
 fn split(batch: &[u8]) -> Result<(BatchHeader, Codec, &[u8]), BatchError> {
     let header = BatchHeader::parse(batch)?;
     let records = batch.get(RECORDS_AT..header.size());
-    let records = records.ok_or(BatchError::Truncated {
+    let records = records.ok_or_else(|| BatchError::Truncated {
         needed: header.size(),
         left: batch.len(),
     })?;
