@@ -141,6 +141,20 @@ pub fn send_file(
     std::future::ready(Ok(None))
 }
 
+/// Makes a connection end with a TCP reset, not an orderly close, once its read half is dropped too.
+/// Bytes that are not sent yet are lost. A simulated connection is closed as usual.
+pub fn reset(socket: OwnedWriteHalf) {
+    #[cfg(not(feature = "sim"))]
+    {
+        let no_linger = Some(std::time::Duration::ZERO);
+        // Without the option the connection is closed in the orderly way.
+        let _ = rustix::net::sockopt::set_socket_linger(socket.as_ref(), no_linger);
+        socket.forget();
+    }
+    #[cfg(feature = "sim")]
+    drop(socket);
+}
+
 /// Splits `host:port`. The brackets of an IPv6 address are required and taken off.
 fn split(addr: &str) -> io::Result<(&str, u16)> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, format!("{what}: {addr:?}"));

@@ -133,6 +133,10 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     } else {
         tracing::debug!(event = "connection_closed", %peer, %listener, "client connection closed: {end}");
     }
+    if matches!(end, End::Refused(Refused::NoCluster)) {
+        // franz-go takes an orderly close after its first request for missing SASL, and gives up.
+        connection.writer.reset();
+    }
 }
 
 struct Connection {

@@ -82,6 +82,11 @@ impl ReplyWriter {
         }
     }
 
+    /// Ends the connection with a TCP reset.
+    pub(crate) fn reset(self) {
+        chronik_io::net::reset(self.socket);
+    }
+
     /// Writes a whole reply; `held` is its room if it brought any.
     pub(crate) async fn write(
         &mut self,
