@@ -53,6 +53,8 @@ func main() {
 func connect(name string, options ...kgo.Opt) *kgo.Client {
 	prefix := func() string { return time.Now().UTC().Format("15:04:05.000 ") + name + " " }
 	client, err := kgo.NewClient(append(options,
+		// By default the client gives up if a broker is killed during a connection's first request.
+		kgo.AlwaysRetryEOF(),
 		kgo.SeedBrokers(strings.Split(os.Args[1], ",")...),
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, prefix)))...)
 	check(err)

@@ -1,11 +1,14 @@
 //! Two lost disks of three: more than the cluster can heal, and less than it can lose.
 
+use std::io::{ErrorKind, Read as _, Write as _};
+
 use chronik_client::Client;
 
 use super::super::load::{Load, TOPIC};
 use super::super::status::{said, status};
 use super::super::{Cluster, Told};
 use super::impatient;
+use crate::wire;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
@@ -46,6 +49,12 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
         let asked = Client::connect(&[cluster.address(id)]).await;
         assert!(asked.is_err(), "node {id} claims to know what there is");
     }
+    // franz-go gives up after an orderly close, and retries after a reset.
+    let mut socket = wire::connect(&cluster.address(2));
+    let metadata = wire::frame(&[&wire::header(3, 1)[..], &[0; 4]].concat());
+    socket.write_all(&metadata).unwrap();
+    let error = socket.read(&mut [0]).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     let waits = status(&cluster.address(1), &[]);
     assert_eq!(waits.status.code(), Some(1));
     let text = said(&waits.stdout);
