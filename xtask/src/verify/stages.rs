@@ -117,9 +117,9 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "chaos",
-        about: "third-party clients under faults: a minute; with --full, 30 minutes",
+        about: "third-party clients under faults: 30 minutes; with --only alone, a minute",
         after: &["setup", "build", "test", "cluster", "clients"],
-        is_long: false,
+        is_long: true,
         minutes_max: 45,
         run: chaos,
     },
