@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::{
-    BrokerEpoch, ClusterId, DirectoryId, Durability, LogIndex, NodeId, PartitionId, ProducerId,
-    TopicId, TopicName, Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, Durability, LogIndex, NodeId, PartitionId,
+    ProducerId, TopicId, TopicName, Uuid,
 };
 use imbl::{OrdMap, Vector};
 
@@ -138,6 +138,12 @@ impl MetadataImage {
     #[must_use]
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
+    }
+
+    /// Whether the cluster has finalised `chronik.version` at this level or a higher one.
+    #[must_use]
+    pub fn has_level(&self, level: ChronikVersion) -> bool {
+        self.feature(ChronikVersion::NAME) >= Some(level as i16)
     }
 
     /// All finalised feature levels, by name.

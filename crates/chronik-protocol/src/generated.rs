@@ -93,6 +93,8 @@ pub mod describe_groups_request;
 pub mod describe_groups_response;
 pub mod describe_log_dirs_request;
 pub mod describe_log_dirs_response;
+pub mod describe_operations_request;
+pub mod describe_operations_response;
 pub mod describe_producers_request;
 pub mod describe_producers_response;
 pub mod describe_quorum_request;
@@ -164,6 +166,8 @@ pub mod offset_fetch_request;
 pub mod offset_fetch_response;
 pub mod offset_for_leader_epoch_request;
 pub mod offset_for_leader_epoch_response;
+pub mod operate_cluster_request;
+pub mod operate_cluster_response;
 pub mod produce_request;
 pub mod produce_response;
 pub mod push_telemetry_request;
@@ -172,6 +176,8 @@ pub mod read_share_group_state_request;
 pub mod read_share_group_state_response;
 pub mod read_share_group_state_summary_request;
 pub mod read_share_group_state_summary_response;
+pub mod recover_quorum_request;
+pub mod recover_quorum_response;
 pub mod remove_raft_voter_request;
 pub mod remove_raft_voter_response;
 pub mod renew_delegation_token_request;
@@ -334,6 +340,8 @@ pub use describe_groups_request::DescribeGroupsRequest;
 pub use describe_groups_response::DescribeGroupsResponse;
 pub use describe_log_dirs_request::DescribeLogDirsRequest;
 pub use describe_log_dirs_response::DescribeLogDirsResponse;
+pub use describe_operations_request::DescribeOperationsRequest;
+pub use describe_operations_response::DescribeOperationsResponse;
 pub use describe_producers_request::DescribeProducersRequest;
 pub use describe_producers_response::DescribeProducersResponse;
 pub use describe_quorum_request::DescribeQuorumRequest;
@@ -405,6 +413,8 @@ pub use offset_fetch_request::OffsetFetchRequest;
 pub use offset_fetch_response::OffsetFetchResponse;
 pub use offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 pub use offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+pub use operate_cluster_request::OperateClusterRequest;
+pub use operate_cluster_response::OperateClusterResponse;
 pub use produce_request::ProduceRequest;
 pub use produce_response::ProduceResponse;
 pub use push_telemetry_request::PushTelemetryRequest;
@@ -413,6 +423,8 @@ pub use read_share_group_state_request::ReadShareGroupStateRequest;
 pub use read_share_group_state_response::ReadShareGroupStateResponse;
 pub use read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 pub use read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse;
+pub use recover_quorum_request::RecoverQuorumRequest;
+pub use recover_quorum_response::RecoverQuorumResponse;
 pub use remove_raft_voter_request::RemoveRaftVoterRequest;
 pub use remove_raft_voter_response::RemoveRaftVoterResponse;
 pub use renew_delegation_token_request::RenewDelegationTokenRequest;
@@ -581,6 +593,8 @@ macro_rules! for_each_message {
                     DescribeGroupsResponse
                     DescribeLogDirsRequest
                     DescribeLogDirsResponse
+                    DescribeOperationsRequest
+                    DescribeOperationsResponse
                     DescribeProducersRequest
                     DescribeProducersResponse
                     DescribeQuorumRequest
@@ -652,6 +666,8 @@ macro_rules! for_each_message {
                     OffsetFetchResponse
                     OffsetForLeaderEpochRequest
                     OffsetForLeaderEpochResponse
+                    OperateClusterRequest
+                    OperateClusterResponse
                     ProduceRequest
                     ProduceResponse
                     PushTelemetryRequest
@@ -660,6 +676,8 @@ macro_rules! for_each_message {
                     ReadShareGroupStateResponse
                     ReadShareGroupStateSummaryRequest
                     ReadShareGroupStateSummaryResponse
+                    RecoverQuorumRequest
+                    RecoverQuorumResponse
                     RemoveRaftVoterRequest
                     RemoveRaftVoterResponse
                     RenewDelegationTokenRequest

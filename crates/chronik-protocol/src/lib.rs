@@ -12,6 +12,7 @@ mod batch;
 mod compression;
 mod decoder;
 mod encoder;
+mod extension;
 mod frame;
 #[allow(
     clippy::field_reassign_with_default,

@@ -4,11 +4,13 @@
 //! (`-1`, the empty string, the zero uuid) do not exist here: inside they are `Option`.
 //! Absent on purpose: no I/O, no clock, no `From<i64>` that would let one id become another.
 
+mod chronik_version;
 mod error_code;
 mod id;
 mod time;
 mod topic_name;
 
+pub use chronik_version::ChronikVersion;
 pub use error_code::ErrorCode;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,

@@ -1,7 +1,7 @@
 //! Which versions the other side speaks (ApiVersions), and the one to use.
 //!
 //! A server that does not know our version of ApiVersions answers in version 0 and says which it
-//! knows (KIP-511); then we ask again. Absent: features.
+//! knows (KIP-511); then we ask again. Chronik's own APIs are not listed; its feature `chronik.version` stands for them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use chronik_protocol::generated::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_protocol::{ApiKey, Str};
-use chronik_types::ErrorCode;
+use chronik_types::{ChronikVersion, ErrorCode};
 
 use super::{Connection, decode};
 use crate::ClientError;
@@ -23,7 +23,16 @@ impl Ranges {
         let range = |api: &chronik_protocol::generated::api_versions_response::ApiVersion| {
             (api.api_key, api.min_version..=api.max_version)
         };
-        Self(response.api_keys.iter().map(range).collect())
+        let mut ranges: BTreeMap<_, _> = response.api_keys.iter().map(range).collect();
+        let has_extensions = response.supported_features.iter().any(|feature| {
+            &*feature.name == ChronikVersion::NAME
+                && feature.max_version >= ChronikVersion::Operations as i16
+        });
+        if has_extensions {
+            let extensions = ApiKey::ALL.iter().filter(|api| api.is_extension());
+            ranges.extend(extensions.map(|api| (api.code(), 0..=0)));
+        }
+        Self(ranges)
     }
 
     pub(super) fn of(&self, api: ApiKey) -> Option<RangeInclusive<i16>> {

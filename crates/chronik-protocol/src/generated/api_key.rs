@@ -99,6 +99,9 @@ pub enum ApiKey {
     DescribeShareGroupOffsets = 90,
     AlterShareGroupOffsets = 91,
     DeleteShareGroupOffsets = 92,
+    OperateCluster = 10000,
+    DescribeOperations = 10001,
+    RecoverQuorum = 10002,
 }
 
 impl ApiKey {
@@ -193,6 +196,9 @@ impl ApiKey {
         Self::DescribeShareGroupOffsets,
         Self::AlterShareGroupOffsets,
         Self::DeleteShareGroupOffsets,
+        Self::OperateCluster,
+        Self::DescribeOperations,
+        Self::RecoverQuorum,
     ];
 
     /// The number on the wire.
@@ -292,6 +298,9 @@ impl ApiKey {
             90 => Some(Self::DescribeShareGroupOffsets),
             91 => Some(Self::AlterShareGroupOffsets),
             92 => Some(Self::DeleteShareGroupOffsets),
+            10000 => Some(Self::OperateCluster),
+            10001 => Some(Self::DescribeOperations),
+            10002 => Some(Self::RecoverQuorum),
             _ => None,
         }
     }
@@ -388,6 +397,9 @@ impl ApiKey {
             Self::DescribeShareGroupOffsets => "DescribeShareGroupOffsets",
             Self::AlterShareGroupOffsets => "AlterShareGroupOffsets",
             Self::DeleteShareGroupOffsets => "DeleteShareGroupOffsets",
+            Self::OperateCluster => "OperateCluster",
+            Self::DescribeOperations => "DescribeOperations",
+            Self::RecoverQuorum => "RecoverQuorum",
         }
     }
 
@@ -483,6 +495,9 @@ impl ApiKey {
             Self::DescribeShareGroupOffsets => 0..=1,
             Self::AlterShareGroupOffsets => 0..=0,
             Self::DeleteShareGroupOffsets => 0..=0,
+            Self::OperateCluster => 0..=0,
+            Self::DescribeOperations => 0..=0,
+            Self::RecoverQuorum => 0..=0,
         }
     }
 
@@ -578,6 +593,9 @@ impl ApiKey {
             Self::DescribeShareGroupOffsets => 1,
             Self::AlterShareGroupOffsets => 0,
             Self::DeleteShareGroupOffsets => 0,
+            Self::OperateCluster => 0,
+            Self::DescribeOperations => 0,
+            Self::RecoverQuorum => 0,
         }
     }
 
@@ -673,6 +691,9 @@ impl ApiKey {
             Self::DescribeShareGroupOffsets => Some(0),
             Self::AlterShareGroupOffsets => Some(0),
             Self::DeleteShareGroupOffsets => Some(0),
+            Self::OperateCluster => Some(0),
+            Self::DescribeOperations => Some(0),
+            Self::RecoverQuorum => Some(0),
         }
     }
 }

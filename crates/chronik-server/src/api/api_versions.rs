@@ -76,6 +76,7 @@ impl Handler for ApiVersions {
 fn api_keys() -> Vec<ApiVersion> {
     TABLE
         .iter()
+        .filter(|api| !api.key.is_extension())
         .map(|api| ApiVersion {
             api_key: api.key as i16,
             min_version: if api.key == ApiKey::Produce {

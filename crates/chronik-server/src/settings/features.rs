@@ -3,6 +3,7 @@
 //! Clients choose their protocols by these: a level is listed only when what it stands for works.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
+use chronik_types::ChronikVersion;
 
 /// A feature with the levels supported.
 pub(crate) struct Feature {
@@ -14,9 +15,9 @@ pub(crate) struct Feature {
 /// `metadata.version` of Kafka 4.3-IV0, from 3.3-IV3; the others come with what they stand for.
 pub(crate) const SUPPORTED: &[Feature] = &[
     Feature {
-        name: "chronik.version",
-        min: 1,
-        max: 1,
+        name: ChronikVersion::NAME,
+        min: ChronikVersion::Initial as i16,
+        max: ChronikVersion::NEWEST as i16,
     },
     Feature {
         name: "metadata.version",

@@ -1,0 +1,19 @@
+//! The levels of the feature `chronik.version`.
+
+/// A level of `chronik.version`. A record or peer message of a level is written only after the
+/// cluster has finalised that level, which requires that every node supports it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(i16)]
+pub enum ChronikVersion {
+    /// The first release.
+    Initial = 1,
+    /// Cluster operations (moves, drains, voter changes, recovery) and the repair of replicas.
+    Operations = 2,
+}
+
+impl ChronikVersion {
+    /// The feature's name.
+    pub const NAME: &str = "chronik.version";
+    /// The level at which a new cluster starts.
+    pub const NEWEST: Self = Self::Operations;
+}
