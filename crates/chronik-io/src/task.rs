@@ -137,6 +137,34 @@ pub async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 
     }
 }
 
+/// Runs `work`, and the tasks and sockets that it creates, on a thread with a runtime of its own, so
+/// that busy or blocked workers do not delay it. Dropping the future stops it, and its panic becomes
+/// the caller's. In simulation, or if no runtime can be created, it runs in the caller's task.
+pub async fn on_own_thread(work: BoxFuture<'static, ()>) {
+    if cfg!(feature = "sim") {
+        return work.await;
+    }
+    let (_running, dropped) = tokio::sync::oneshot::channel::<()>();
+    let not_started = blocking(move || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let Ok(runtime) = builder.enable_all().build() else {
+            return Some(work);
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                () = work => {}
+            }
+        });
+        runtime.shutdown_background();
+        None
+    });
+    if let Some(work) = not_started.await {
+        work.await;
+    }
+}
+
 /// Waits for `future` from within [`blocking`] work. In simulation that work runs on the only
 /// thread, so the future must be ready at once.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -10,6 +10,7 @@ pub(crate) mod controller_error;
 pub(crate) mod controller_runtime;
 pub(crate) mod duplicate_node_id;
 pub(crate) mod formation;
+pub(crate) mod heartbeat_sender;
 pub(crate) mod membership;
 pub(crate) mod quorum;
 pub(crate) mod read_barrier;

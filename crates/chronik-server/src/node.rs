@@ -172,12 +172,6 @@ impl Node {
             return Err(StartError::NoMetadata(data_dir.path.clone()));
         }
         formation::warn_of_what_is_over(&config, &raft.metrics());
-        let sessions = Arc::new(BrokerSessions::new(
-            config.broker_session_timeout,
-            config.broker_heartbeat_interval,
-        ));
-        let controller =
-            controller_runtime::start(&env, &raft, controller_of(&config), Arc::clone(&sessions));
         let (image, image_watch) = watch::channel(Arc::new(MetadataImage::default()));
 
         let (listeners, kafka) = listeners::for_clients(&config).await?;
@@ -185,6 +179,12 @@ impl Node {
         let has_others = !is_alone || raft.metrics().members.len() > 1;
         let internal = listeners::for_nodes(&config, has_others).await?;
         let (internal, internal_address) = internal.unzip();
+        let sessions = Arc::new(BrokerSessions::new(match internal {
+            Some(_) => config.broker_sessions,
+            None => config.broker_sessions.without_peers(),
+        }));
+        let controller =
+            controller_runtime::start(&env, &raft, controller_of(&config), Arc::clone(&sessions));
         let broker_epoch = watch::Sender::new(None);
         let formation = Formation::new(
             env.clone(),
@@ -216,12 +216,7 @@ impl Node {
             cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
             disk_space,
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),
-            controller: ControllerClient::new(
-                controller.clone(),
-                raft.clone(),
-                Arc::clone(&peers),
-                Arc::clone(&sessions),
-            ),
+            controller: ControllerClient::new(controller.clone(), raft.clone(), Arc::clone(&peers)),
             peers: Arc::clone(&peers),
             internal: internal_address,
             producer_ids: ProducerIds::default(),
@@ -271,6 +266,8 @@ impl Node {
             tasks.spawn("peer listener", listener::peer::accept(services, listener));
         }
         tasks.spawn("formation", formation.run());
+        let lifecycle = lifecycle::run(Arc::clone(&broker), raft.clone(), Arc::clone(&sessions));
+        tasks.spawn("lifecycle", lifecycle);
         tasks.spawn(
             "liveness probe",
             liveness_probe::probe_suspects(Arc::clone(&broker), sessions),
@@ -418,8 +415,6 @@ fn controller_of(config: &NodeConfig) -> Controller {
 
 /// Tasks that only this node's own state depends on.
 fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
-    let node = Arc::clone(broker);
-    tasks.spawn("lifecycle", async move { lifecycle::run(node).await });
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     tasks.spawn("stalls", stalls::log(broker.env.clone()));

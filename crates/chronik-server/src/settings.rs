@@ -14,6 +14,7 @@ mod names;
 mod node_config;
 #[cfg(test)]
 mod reference;
+mod session_timing;
 mod spelling;
 pub(crate) mod topic;
 
@@ -27,6 +28,7 @@ pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
+pub use session_timing::SessionTiming;
 pub use spelling::without_unit;
 
 /// What a setting's text must look like.
@@ -531,15 +533,15 @@ pub const SETTINGS: &[Setting] = &[
     ),
     plain(
         "broker.heartbeat.interval.ms",
-        "2000",
+        "200",
         Kind::Int(1, i32::MAX as i64),
         "Interval between a broker's heartbeats to the controller, in milliseconds; capped at a third of broker.session.timeout.ms.",
     ),
     plain(
         "broker.session.timeout.ms",
-        "9000",
+        "1500",
         Kind::Int(1, i32::MAX as i64),
-        "Time without a heartbeat after which the controller fences a broker and its partitions fail over, in milliseconds.",
+        "Time without a heartbeat after which the controller fences a broker and its partitions fail over, in milliseconds; identical on every node. If not set, it is at least 20 times chronik.quorum.round.trip.max.ms and 4.5 times broker.heartbeat.interval.ms.",
     ),
     plain(
         "chronik.quorum.round.trip.max.ms",

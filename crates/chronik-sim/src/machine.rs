@@ -69,11 +69,16 @@ pub(crate) struct Plan {
 impl Plan {
     /// How long a broker may be silent: mostly short, so that more happens in a run.
     pub(crate) fn session(&self) -> Duration {
-        let usual = match self.seed % 4 {
-            0 => 9000,
-            _ => 2000,
-        };
-        Duration::from_millis(self.settings.broker_session_ms.unwrap_or(usual))
+        Duration::from_millis(self.session_ms().unwrap_or(1500))
+    }
+
+    /// `broker.session.timeout.ms`; `None` leaves the default.
+    fn session_ms(&self) -> Option<u64> {
+        self.settings.broker_session_ms.or(match self.seed % 4 {
+            0 => Some(9000),
+            1 => Some(2000),
+            _ => None,
+        })
     }
 
     /// Whether some topics are `quorum-memory`: who restarts has lost some of them, perhaps.
@@ -409,8 +414,6 @@ impl Host {
         let id = (self.state().poses_as + 1).to_string();
         let advertised = format!("{}:9092", NAMES[*at]);
         let internal = format!("0.0.0.0:{INTERNAL_PORT}");
-        let session = plan.session().as_millis();
-        let (heartbeat, session) = ((session / 4).to_string(), session.to_string());
         let settings = [
             ("node.id", &*id),
             ("log.dirs", DATA_DIR),
@@ -422,8 +425,6 @@ impl Host {
             ("min.insync.replicas", plan.in_sync_min()),
             // Of topics that nobody creates.
             ("num.partitions", "2"),
-            ("broker.heartbeat.interval.ms", &*heartbeat),
-            ("broker.session.timeout.ms", &*session),
             ("replica.lag.time.max.ms", plan.lag_max()),
             ("leader.imbalance.check.interval.seconds", "3"),
             ("offsets.topic.segment.bytes", "1048576"),
@@ -435,7 +436,13 @@ impl Host {
             ("group.initial.rebalance.delay.ms", "50"),
             ("group.min.session.timeout.ms", "100"),
         ];
-        let drawn = plan.settings.of_node();
+        let session = plan.session_ms().into_iter().flat_map(|session| {
+            [
+                ("broker.heartbeat.interval.ms", session / 4),
+                ("broker.session.timeout.ms", session),
+            ]
+        });
+        let drawn = plan.settings.of_node().chain(session);
         let drawn: Vec<_> = drawn
             .map(|(name, value)| (name, value.to_string()))
             .collect();

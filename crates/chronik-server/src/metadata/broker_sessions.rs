@@ -4,26 +4,27 @@
 //! heartbeat ─► heard        connection closed, new controller ─► suspected ─(refused)─► gone
 //!     silence for the session timeout ─► expired ◄───────────────────────────────────────┘
 //! ```
-//! A session belongs to one life of a broker. Who is unfenced and was not heard of yet has a whole
-//! session before him, and after a pause of this process everybody has: its silence was ours. This
-//! process ran while it heard somebody: its own broker too reports here, with every heartbeat. Only the
-//! controller before this one was heard by this node until it fell silent: its session began then.
+//! A session belongs to one broker epoch. An unfenced broker that has sent no heartbeat yet gets a full
+//! session, and so do all brokers after this process was paused or cut off from the quorum. The session
+//! of the previous controller counts from its last Raft heartbeat, so that an election adds no delay.
 //! Absent: fencing, which is the controller's decision, and connecting to suspects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_controller::MetadataImage;
+use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::sync::{Mutex, MutexGuard};
-use chronik_types::{BrokerEpoch, Instant, NodeId};
+use chronik_types::{BrokerEpoch, ChronikVersion, Instant, NodeId};
 use tokio::sync::Notify;
+
+use crate::settings::SessionTiming;
 
 /// A timer that is so late tells that this process did not run.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
 /// See the module's documentation.
 pub(crate) struct BrokerSessions {
-    timeout: Duration,
+    timing: SessionTiming,
     /// Without a word for so long, this process has not run. At most half a session: a shorter pause,
     /// with the time since a broker's last heartbeat, is less than a whole one.
     silence_max: Duration,
@@ -46,8 +47,13 @@ impl Table {
     fn runs(&mut self, silence_max: Duration, now: Instant) {
         let ran = self.ran.replace(now);
         if ran.is_some_and(|ran| now > ran + silence_max) {
-            self.sessions.clear();
+            self.restart();
         }
+    }
+
+    /// Forgets all silence, but not which processes have ended.
+    fn restart(&mut self) {
+        self.sessions.retain(|_, session| session.is_gone);
     }
 }
 
@@ -59,11 +65,10 @@ struct Session {
 }
 
 impl BrokerSessions {
-    /// `heartbeats` come so often from every broker: three or more in a session.
-    pub(crate) fn new(timeout: Duration, heartbeats: Duration) -> Self {
+    pub(crate) fn new(timing: SessionTiming) -> Self {
         Self {
-            timeout,
-            silence_max: (heartbeats + PAUSE).min(timeout / 2),
+            timing,
+            silence_max: (timing.heartbeat_interval + PAUSE).min(timing.timeout / 2),
             table: Mutex::default(),
             ended: Notify::new(),
             suspected: Notify::new(),
@@ -74,10 +79,42 @@ impl BrokerSessions {
         self.table.lock()
     }
 
-    /// A broker says that it is there.
+    pub(crate) const fn timing(&self) -> SessionTiming {
+        self.timing
+    }
+
+    fn timeout_of(&self, broker: &BrokerRegistration) -> Duration {
+        let is_current = broker.features.iter().any(|feature| {
+            feature.name == ChronikVersion::NAME && feature.max >= ChronikVersion::Operations as i16
+        });
+        match is_current {
+            true => self.timing.timeout,
+            false => self.timing.legacy_timeout,
+        }
+    }
+
+    /// Notes that the worker threads, which receive the heartbeats, are running.
+    pub(crate) fn note_running(&self, now: Instant) {
+        self.lock().runs(self.silence_max, now);
+    }
+
+    /// Notes how long ago a majority of the voters last responded. A controller that is cut off
+    /// itself learns nothing from the silence of brokers.
+    pub(crate) fn note_quorum_contact(&self, ago: Duration) {
+        if ago > self.timing.timeout * 2 / 3 {
+            self.lock().restart();
+        }
+    }
+
+    /// A worker thread has received a broker's heartbeat.
     pub(crate) fn heard(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
+        self.note_running(now);
+        self.renew(node, broker_epoch, now);
+    }
+
+    /// Renews a session, without implying that the worker threads are running.
+    pub(crate) fn renew(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         let mut table = self.lock();
-        table.runs(self.silence_max, now);
         let before = table.sessions.get(&node);
         // A late word of an earlier life.
         if before.is_none_or(|before| before.broker_epoch <= broker_epoch) {
@@ -90,8 +127,8 @@ impl BrokerSessions {
         }
     }
 
-    /// This node has become the controller: it asks who is there. It has heard nobody yet but the
-    /// controller `before` it; if that is half a session ago, this node may have stood still.
+    /// This node has become the controller, and suspects all brokers. The controller `before` it keeps
+    /// at least two fifths of a session to find the new one.
     pub(crate) fn begin(
         &self,
         image: &MetadataImage,
@@ -108,10 +145,12 @@ impl BrokerSessions {
                 .get(&node)
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
-            if now < heard + self.timeout / 2 {
+            let timeout = self.timeout_of(broker);
+            // After a longer silence this node was probably paused itself.
+            if now.since(heard) < timeout {
                 let session = Session {
                     broker_epoch: broker.broker_epoch,
-                    heard,
+                    heard: heard + now.since(heard).saturating_sub(timeout * 3 / 5),
                     is_gone: false,
                 };
                 table.sessions.insert(node, session);
@@ -173,7 +212,7 @@ impl BrokerSessions {
             if session.broker_epoch < broker.broker_epoch {
                 *session = fresh;
             }
-            let ends = session.heard + self.timeout;
+            let ends = session.heard + self.timeout_of(broker);
             if session.is_gone || ends <= now {
                 expired.push((broker.node, broker.broker_epoch));
             } else {
@@ -191,8 +230,10 @@ impl BrokerSessions {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller::{BrokerRegistered, MetadataRecord};
+
     use super::*;
-    use crate::testing::two_brokers;
+    use crate::testing::{apply, broker, two_brokers};
 
     const ONE: NodeId = NodeId::new(1);
     const TWO: NodeId = NodeId::new(2);
@@ -204,7 +245,8 @@ mod tests {
     }
 
     fn sessions() -> BrokerSessions {
-        BrokerSessions::new(Duration::from_secs(9), Duration::from_secs(2))
+        let (timeout, interval) = (Duration::from_secs(9), Duration::from_secs(2));
+        BrokerSessions::new(SessionTiming::fixed(timeout, interval))
     }
 
     #[test]
@@ -243,9 +285,43 @@ mod tests {
             [(ONE, BROKER_EPOCH)],
             "the other has a whole session"
         );
-        // A node that stood still heard nobody.
+        // A slow election leaves two fifths of a session, and a pause of this node all of it.
+        sessions.begin(&image, Some((ONE, at(30))), at(38));
+        let ends = at(38) + Duration::from_millis(3600);
+        assert_eq!(sessions.expired(&image, at(38)), (vec![], Some(ends)));
         sessions.begin(&image, Some((ONE, at(20))), at(60));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
+    }
+
+    #[test]
+    fn a_broker_of_the_first_release_keeps_its_long_session() {
+        let sessions = BrokerSessions::new(SessionTiming {
+            timeout: Duration::from_secs(3),
+            ..sessions().timing
+        });
+        let mut image = two_brokers();
+        let upgraded = BrokerRegistered {
+            features: crate::settings::features::supported(),
+            amends: Some(BROKER_EPOCH),
+            ..broker(ONE)
+        };
+        apply(&mut image, vec![MetadataRecord::BrokerRegistered(upgraded)]);
+        let fenced = |second| sessions.expired(&image, at(second)).0.len();
+        let fenced: Vec<_> = (1..=10).map(fenced).collect();
+        assert_eq!(fenced, [0, 0, 0, 1, 1, 1, 1, 1, 1, 2]);
+    }
+
+    #[test]
+    fn a_controller_without_a_quorum_or_with_stalled_workers_fences_only_ended_processes() {
+        let (sessions, image) = (sessions(), two_brokers());
+        sessions.expired(&image, at(1));
+        sessions.gone(TWO, BROKER_EPOCH, at(1));
+        (2..=10).for_each(|second| sessions.note_running(at(second)));
+        sessions.note_quorum_contact(Duration::from_secs(9));
+        assert_eq!(sessions.expired(&image, at(10)).0, [(TWO, BROKER_EPOCH)]);
+        // The heartbeat thread of the controller's own broker runs on.
+        (11..=30).for_each(|second| sessions.renew(TWO, BROKER_EPOCH, at(second)));
+        assert_eq!(sessions.expired(&image, at(30)).0, []);
     }
 
     #[test]
@@ -273,7 +349,7 @@ mod tests {
         for timeout in [1, 2, 9, 60].map(Duration::from_secs) {
             let (heard, heartbeats) = (at(100), timeout / 3);
             for tenths in 0..20 {
-                let sessions = BrokerSessions::new(timeout, heartbeats);
+                let sessions = BrokerSessions::new(SessionTiming::fixed(timeout, heartbeats));
                 sessions.heard(TWO, BROKER_EPOCH, heard);
                 // The other was about to report again.
                 let paused = heard + heartbeats;
@@ -281,7 +357,7 @@ mod tests {
                 let (expired, _) = sessions.expired(&image, paused + timeout * tenths / 10);
                 assert_eq!(expired, [], "{tenths} tenths of {timeout:?}");
             }
-            let sessions = BrokerSessions::new(timeout, heartbeats);
+            let sessions = BrokerSessions::new(SessionTiming::fixed(timeout, heartbeats));
             sessions.heard(TWO, BROKER_EPOCH, heard);
             for n in 1..=4 {
                 sessions.heard(ONE, BROKER_EPOCH, heard + heartbeats * n);

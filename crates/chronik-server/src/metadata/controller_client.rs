@@ -9,16 +9,13 @@
 //! ```
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{ControllerRequest, ControllerResponse};
-use chronik_raft::{Leadership, RaftNode};
-use chronik_types::{BrokerEpoch, Instant, LogIndex, NodeId};
-use tokio::sync::watch;
+use chronik_raft::RaftNode;
+use chronik_types::{LogIndex, NodeId};
 
-use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::controller_runtime::{ControllerQueue, submit};
 use crate::peer::{Channel, PeerApiKey, Peers};
@@ -26,21 +23,9 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 /// How often a request follows a leadership that moves.
 const HOPS_MAX: usize = 3;
 
-/// How long the controller may take to hear a heartbeat: it needs neither a decision nor the disk.
-const HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 /// The answer to a broker whose node has registered again since, when it reports or asks to be taken in
 /// again. Another report is answered with nothing.
 pub(crate) const REPLACED: Bytes = Bytes::from_static(&[1]);
-
-/// What became of a heartbeat.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Heard {
-    Yes,
-    /// Nobody has answered.
-    No,
-    /// Another process is this node now.
-    Replaced,
-}
 
 type Answer = Result<(LogIndex, ControllerResponse), ControllerError>;
 
@@ -50,22 +35,11 @@ pub(crate) struct ControllerClient {
     here: ControllerQueue,
     raft: RaftNode,
     peers: Arc<Peers>,
-    sessions: Arc<BrokerSessions>,
 }
 
 impl ControllerClient {
-    pub(crate) const fn new(
-        here: ControllerQueue,
-        raft: RaftNode,
-        peers: Arc<Peers>,
-        sessions: Arc<BrokerSessions>,
-    ) -> Self {
-        Self {
-            here,
-            raft,
-            peers,
-            sessions,
-        }
+    pub(crate) const fn new(here: ControllerQueue, raft: RaftNode, peers: Arc<Peers>) -> Self {
+        Self { here, raft, peers }
     }
 
     /// Submits a change and waits for the answer of the controller, with the index of the entry
@@ -85,11 +59,6 @@ impl ControllerClient {
             };
         }
         answer
-    }
-
-    /// Who leads the metadata log, and every change of that.
-    pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.raft.leadership()
     }
 
     /// Who leads the metadata log, as far as this node has heard.
@@ -143,37 +112,6 @@ impl ControllerClient {
             Err(error) => {
                 tracing::debug!(event = "controller_unreachable", node = %leader, %error, "the controller is unreachable");
                 Err(unknown)
-            }
-        }
-    }
-}
-
-impl ControllerClient {
-    /// Tells the controller that this broker is there. Whether it has heard it.
-    pub(crate) async fn heartbeat(&self, broker_epoch: BrokerEpoch, now: Instant) -> Heard {
-        let leadership = *self.raft.leadership().borrow();
-        let Some(leader) = leadership.leader.map(|member| member.node_id) else {
-            return Heard::No;
-        };
-        if leadership.is_local {
-            let me = self.raft.member().node_id;
-            self.sessions.heard(me, broker_epoch, now);
-            return Heard::Yes;
-        }
-        let Some(address) = self.address_of(leader) else {
-            return Heard::No;
-        };
-        let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
-        let (channel, key) = (Channel::Control, PeerApiKey::Heartbeat);
-        let call = self.peers.call(leader, &address, channel, key, body);
-        match tokio::time::timeout(HEARTBEAT_MAX, call).await {
-            Ok(Ok(answer)) if answer == REPLACED => Heard::Replaced,
-            Ok(Ok(_)) => Heard::Yes,
-            Ok(Err(_)) => Heard::No,
-            Err(_) => {
-                // What else was asked there would wait for nothing either.
-                self.peers.hang_up(leader, channel);
-                Heard::No
             }
         }
     }

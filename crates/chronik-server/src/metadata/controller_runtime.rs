@@ -195,6 +195,9 @@ impl Runtime {
         image: &MetadataImage,
         queued: &mut VecDeque<Submission>,
     ) -> (Vec<Fencing>, Option<Instant>) {
+        let contact_ago = self.raft.metrics().contact_ago;
+        self.sessions
+            .note_quorum_contact(contact_ago.unwrap_or_default());
         let (expired, next_look) = self.sessions.expired(image, self.clock.now());
         let fenced = expired.into_iter().map(|(node, broker_epoch)| {
             let (reply, answer) = oneshot::channel();
@@ -374,6 +377,7 @@ mod tests {
     use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Durability, Uuid};
 
     use super::*;
+    use crate::settings::SessionTiming;
 
     const NODE: NodeId = NodeId::new(1);
     const ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -418,10 +422,10 @@ mod tests {
         let raft = RaftNode::start(options).await.unwrap();
         let alone = BTreeMap::from([(member, Address::default())]);
         raft.initialize(alone).await.unwrap();
-        let sessions = Arc::new(BrokerSessions::new(
+        let sessions = Arc::new(BrokerSessions::new(SessionTiming::fixed(
             Duration::from_secs(9),
             Duration::from_secs(2),
-        ));
+        )));
         let controller = Controller::new(ControllerSettings::default());
         let queue = start(&env, &raft, controller, Arc::clone(&sessions));
 

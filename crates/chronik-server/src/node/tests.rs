@@ -71,7 +71,8 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
     };
 
     // As if it had yet to be unfenced.
-    let broker_epoch = tokio::spawn(lifecycle::run(broker));
+    let sessions = Arc::new(BrokerSessions::new(broker.config.broker_sessions));
+    let broker_epoch = tokio::spawn(lifecycle::run(broker, node.raft.clone(), sessions));
     let code = tokio::time::timeout(DEADLINE, ended.recv()).await;
     assert_eq!(code.unwrap(), Some(ExitCode::Replaced));
     broker_epoch.abort();

@@ -87,6 +87,15 @@ impl Peers {
         }
     }
 
+    /// The same node with separate connections, and without known addresses.
+    pub(crate) fn with_own_connections(&self) -> Self {
+        Self {
+            caller: self.caller.clone(),
+            links: Mutex::default(),
+            addresses: RwLock::default(),
+        }
+    }
+
     /// Nodes that have gone so lately that others may not have taken over from them yet.
     pub(crate) fn just_gone(&self) -> BTreeSet<NodeId> {
         self.caller.contacts.just_gone()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{Durability, NodeId};
 
-use super::Voter;
+use super::{SessionTiming, Voter};
 
 use super::cluster::check_secret;
 use super::names::unknown_to_nodes;
@@ -52,10 +52,8 @@ pub struct NodeConfig {
     pub num_partitions: i32,
     /// `default.replication.factor`; `None` is up to three.
     pub default_replication_factor: Option<i16>,
-    /// `broker.heartbeat.interval.ms`, but three times in a session at least.
-    pub broker_heartbeat_interval: Duration,
-    /// `broker.session.timeout.ms`
-    pub broker_session_timeout: Duration,
+    /// `broker.heartbeat.interval.ms` and `broker.session.timeout.ms`
+    pub broker_sessions: SessionTiming,
     /// `chronik.quorum.round.trip.max.ms`
     pub quorum_round_trip_max: Duration,
     /// `initial.broker.registration.timeout.ms`, only while another process runs as this node.
@@ -204,7 +202,6 @@ impl NodeConfig {
         }
         let http = read.endpoints("chronik.http.listener")?.pop();
         let idle: i64 = read.parsed("connections.max.idle.ms")?;
-        let (heartbeat, session) = read.broker_session()?;
         let node_id = NodeId::new(read.parsed("node.id")?);
         let cluster = read.cluster(node_id, !secret.is_empty(), &listeners, &mut advertised)?;
         Ok(Self {
@@ -223,8 +220,7 @@ impl NodeConfig {
             durability: read.parsed("chronik.durability")?,
             num_partitions: read.parsed("num.partitions")?,
             default_replication_factor: read.optional("default.replication.factor")?,
-            broker_heartbeat_interval: heartbeat,
-            broker_session_timeout: session,
+            broker_sessions: SessionTiming::read(&read)?,
             quorum_round_trip_max: read.millis("chronik.quorum.round.trip.max.ms")?,
             registration_timeout: read.millis("initial.broker.registration.timeout.ms")?,
             replica_lag_max: read.millis("replica.lag.time.max.ms")?,
@@ -333,16 +329,13 @@ impl Reader<'_> {
             .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))
     }
 
-    fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
+    pub(super) fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
         self.parsed(name).map(Duration::from_millis)
     }
 
-    /// How often a broker reports, and the silence that ends its session. Kafka takes any two
-    /// numbers; here a late report, or a pause of the controller, must not look like such a silence.
-    fn broker_session(&self) -> Result<(Duration, Duration), InvalidSetting> {
-        let heartbeat = self.millis("broker.heartbeat.interval.ms")?;
-        let session = self.millis("broker.session.timeout.ms")?;
-        Ok((heartbeat.min(session / 3), session))
+    pub(super) fn is_given(&self, name: &str) -> bool {
+        let value = self.0.get(name);
+        value.is_some_and(|(_, source)| *source != Source::Default)
     }
 
     fn groups(&self) -> Result<GroupConfig, InvalidSetting> {
@@ -397,6 +390,7 @@ mod tests {
         .unwrap();
         assert_eq!(config.node_id, NodeId::new(4));
         assert_eq!(config.num_partitions, 6);
+        assert_eq!(config.leader_balance_interval, Duration::from_secs(300));
         assert_eq!(config.listeners[0].address(), "127.0.0.1:9092");
     }
 
@@ -415,18 +409,6 @@ mod tests {
                 "num.partitions (environment): \"many\": must be an integer from 1 to 10000"
             ]
         );
-    }
-
-    #[test]
-    fn a_nodes_session_outlives_a_late_report() {
-        let config = resolve(&[]).unwrap();
-        assert_eq!(config.broker_session_timeout, Duration::from_secs(9));
-        assert_eq!(config.leader_balance_interval, Duration::from_secs(300));
-        for (session, heartbeat) in [("9000", 2000), ("6000", 2000), ("3000", 1000)] {
-            let given = [("broker.session.timeout.ms", session, Source::Flag)];
-            let interval = resolve(&given).unwrap().broker_heartbeat_interval;
-            assert_eq!(interval, Duration::from_millis(heartbeat), "{session}");
-        }
     }
 
     #[test]

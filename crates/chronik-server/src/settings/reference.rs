@@ -63,6 +63,8 @@ A node's TOML file rejects them, except for the aliases above and the
 
 /// Kafka's defaults, where Chronik's differ.
 const KAFKA_DEFAULTS: &[(&str, &str)] = &[
+    ("broker.heartbeat.interval.ms", "`2000`"),
+    ("broker.session.timeout.ms", "`9000`"),
     ("default.replication.factor", "`1`"),
     ("listeners", "`PLAINTEXT://:9092`"),
     ("log.cleaner.dedupe.buffer.size", "`134217728`"),

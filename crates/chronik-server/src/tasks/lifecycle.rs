@@ -12,6 +12,8 @@
 //! Runs beside everything else: no stage of start-up waits for it. Each step is idempotent and
 //! retried through leader changes. A line in the log claims a step only once it is applied.
 
+mod heartbeats;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,10 +25,10 @@ use chronik_controller::{
 };
 use chronik_raft::RaftNode;
 use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
+use tokio::sync::watch;
 
 use crate::broker::Broker;
-use crate::metadata::broker_sessions::PAUSE;
-use crate::metadata::controller_client::Heard;
+use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::peer;
@@ -39,6 +41,8 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// A registration that still fails after this long is logged.
 const DELAY_WARNING: Duration = Duration::from_secs(10);
+/// A change of the disk's status that woke no waiter is reported after this time.
+const STATUS_CHECK: Duration = Duration::from_secs(2);
 /// For handing over at a stop.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
@@ -61,20 +65,30 @@ impl std::fmt::Display for Failed {
 }
 
 /// Runs for ever: brings the broker to serve, then keeps it in the cluster.
-pub(crate) async fn run(node: Arc<Broker>) {
+pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode, sessions: Arc<BrokerSessions>) {
+    let (report, disk_hangs) = watch::channel(false);
+    let serve = async {
+        let broker_epoch = start(&node).await;
+        keep_status(&node, broker_epoch, disk_hangs).await;
+    };
+    tokio::join!(heartbeats::run(&node, raft, sessions, report), serve);
+}
+
+/// Returns once the broker is registered and unfenced.
+async fn start(node: &Broker) -> BrokerEpoch {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
-    log_first_steps(&node).await;
+    log_first_steps(node).await;
     let mut warn_at = Some(node.env.clock.now() + DELAY_WARNING);
     loop {
-        let tried = attempt(&node).await;
+        let tried = attempt(node).await;
         let is_duplicate = matches!(
             &tried,
             Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration
         );
         duplicate.note(is_duplicate).await;
         match tried {
-            Ok(broker_epoch) => return heartbeat_loop(&node, broker_epoch).await,
+            Ok(broker_epoch) => return broker_epoch,
             // The controller knows another life of this broker, or none.
             Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
@@ -143,15 +157,16 @@ async fn begin(node: &Broker) -> Result<BrokerEpoch, Failed> {
     Ok(broker_epoch)
 }
 
-/// Says that the broker is there, and unfences it when it was fenced for a silence. Whoever has been
-/// replaced ends: two processes must not be one broker. While the disk hangs nothing is said, so that
-/// others take over what cannot be written here; that it is full is said.
-async fn heartbeat_loop(node: &Broker, broker_epoch: BrokerEpoch) {
-    let (clock, me) = (&node.env.clock, node.config.node_id);
-    let interval = node.config.broker_heartbeat_interval;
-    let hung_after = node.config.broker_session_timeout / 2;
-    let (mut images, mut leadership) = (node.image.clone(), node.controller.leadership());
-    let (mut next, mut is_hung, mut awake_since) = (clock.now(), false, clock.now());
+/// Asks to be unfenced after missed heartbeats, unless the disk still hangs, and reports a full disk.
+/// Ends the process if another one has replaced it.
+async fn keep_status(
+    node: &Broker,
+    broker_epoch: BrokerEpoch,
+    mut disk_hangs: watch::Receiver<bool>,
+) {
+    let me = node.config.node_id;
+    let mut images = node.image.clone();
+    let mut has_warned = false;
     loop {
         let image = Arc::clone(&images.borrow_and_update());
         let Some(ours) = image
@@ -160,62 +175,28 @@ async fn heartbeat_loop(node: &Broker, broker_epoch: BrokerEpoch) {
         else {
             end_as_replaced(&node.env.exit).await;
         };
-        let writing = node.replicas.logs().writing_for();
-        let writing = writing.map(|time| time.min(clock.now().since(awake_since)));
-        let hangs = has_others(&image, me) && writing > Some(hung_after);
-        if hangs && !is_hung {
-            tracing::error!(
-                event = "disk_hangs",
-                "a journal write is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
-            );
-        }
-        is_hung = hangs;
-        if ours.fenced && !ours.shutting_down && !is_hung {
+        let is_hung = *disk_hangs.borrow_and_update();
+        let wants_unfencing = ours.fenced && !ours.shutting_down && !is_hung;
+        if wants_unfencing && !has_warned {
             tracing::warn!(
                 event = "was_fenced",
                 "this broker was fenced because the controller missed its heartbeats; requesting to be unfenced"
             );
-            let unfenced = set_status(node, broker_epoch, WantedStatus::Unfenced);
-            if !matches!(tokio::time::timeout(RETRY_MAX, unfenced).await, Ok(Ok(()))) {
-                tokio::time::sleep(RETRY_MIN).await;
-            }
         }
-        if let Some(news) = disk_status_change(node, &image).filter(|_| !is_hung) {
-            // If it comes to nothing, the image says so, and it is tried again with the next heartbeat.
-            let told = set_status(node, broker_epoch, news);
-            let _ = tokio::time::timeout(RETRY_MAX, told).await;
+        let unfenced = wants_unfencing.then_some(WantedStatus::Unfenced);
+        let disk = disk_status_change(node, &image).filter(|_| !is_hung);
+        let mut has_failed = false;
+        for status in [unfenced, disk].into_iter().flatten() {
+            let set = tokio::time::timeout(RETRY_MAX, set_status(node, broker_epoch, status));
+            has_failed |= !matches!(set.await, Ok(Ok(())));
         }
-        let due = next;
-        let changed = tokio::select! {
-            () = clock.sleep_until(due) => None,
-            changed = images.changed() => Some(changed),
-            () = node.disk_space.changed() => Some(Ok(())),
-            changed = leadership.changed() => {
-                // Whoever leads now has not heard this broker yet.
-                next = clock.now();
-                Some(changed)
-            }
-        };
-        if clock.now() > due + PAUSE {
-            // This process did not run: no write has taken so long.
-            awake_since = clock.now();
-        }
-        match changed {
-            None => {
-                let heard = match is_hung {
-                    true => Heard::Yes,
-                    false => node.controller.heartbeat(broker_epoch, clock.now()).await,
-                };
-                next = clock.now()
-                    + match heard {
-                        Heard::Yes => interval,
-                        Heard::No => RETRY_MIN * 5,
-                        Heard::Replaced => end_as_replaced(&node.env.exit).await,
-                    };
-            }
-            Some(Ok(())) => {}
-            // The publisher is gone: the node is ending.
-            Some(Err(_)) => std::future::pending().await,
+        has_warned = wants_unfencing && has_failed;
+        tokio::select! {
+            biased;
+            Ok(()) = images.changed() => {}
+            Ok(()) = disk_hangs.changed() => {}
+            () = node.disk_space.changed() => {}
+            () = tokio::time::sleep(if has_failed { RETRY_MIN * 5 } else { STATUS_CHECK }) => {}
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size};
 
 /// A broker's session, and what a client may need beyond it.
-const GAP_MAX: Duration = Duration::from_secs(9 + 1);
+const GAP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cut(setup, size))
@@ -52,11 +52,11 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!(
             "gap after a partition's leader fell silent ({how}), for a producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
         ),
-        "below the session timeout of 9 s and 1 s",
+        "below 3 s",
         ours.told(95),
         ours.percentile(95) < size.bound(GAP_MAX),
     );
-    // Both wait for the same session, and when it ends is a matter of chance within seconds.
+    // Kafka waits for its default session of 9 s.
     let kafka = Latencies::new(kafka);
     let kafka_runs = judgements[System::Kafka as usize].len();
     beside.figure(&mut outcome, kafka_runs, || {

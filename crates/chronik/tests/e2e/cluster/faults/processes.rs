@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::super::load::{Load, TOPIC};
 use super::super::{Cluster, Told, in_time, pause};
-use super::{SMALL, impatient, replaced};
+use super::{SMALL, replaced};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_controller_is_killed_and_with_it_what_it_leads() {
@@ -66,7 +66,7 @@ async fn all_three_are_killed_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_for_less_than_its_session_keeps_what_it_leads() {
-    let cluster = Cluster::start_with(SMALL);
+    let cluster = Cluster::start_with(&format!("{SMALL}broker.session.timeout.ms = 60000\n"));
     let load = Load::start(&cluster).await;
     let still = cluster.controller(1).await;
     let [other, _] = cluster.others(still);
@@ -87,7 +87,7 @@ async fn a_node_that_stands_still_for_less_than_its_session_keeps_what_it_leads(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_for_longer_is_replaced_and_comes_back() {
-    let cluster = Cluster::start_with(&impatient());
+    let cluster = Cluster::start_with(SMALL);
     let load = Load::start(&cluster).await;
     let still = cluster.controller(1).await;
     cluster.node(still).signal(Signal::STOP);

@@ -74,7 +74,8 @@ fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_says_that_it_is_a_replica() {
-    let cluster = Cluster::start_with(SMALL);
+    // The paused follower has to stay in the ISR.
+    let cluster = Cluster::start_with(&format!("{SMALL}broker.session.timeout.ms = 60000\n"));
     let client = cluster.client(1).await;
     client.create_topic(&topic("kept", 1)).await.unwrap();
     let whole = |told: &Told| told.in_sync(3);

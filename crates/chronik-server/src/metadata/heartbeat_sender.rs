@@ -1,0 +1,139 @@
+//! Sends a broker's heartbeats to the controller.
+//!
+//! It has connections of its own and runs on a thread of its own, so that a heartbeat waits neither
+//! for a large request nor for a worker thread that applies metadata or blocks on the disk.
+//! Absent: judging the broker's health, which the caller does on the worker threads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::Clock;
+use chronik_raft::RaftNode;
+use chronik_types::{BrokerEpoch, Instant};
+use tokio::sync::watch;
+
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::controller_client::REPLACED;
+use crate::metadata::quorum::address_of;
+use crate::peer::{Channel, PeerApiKey, Peers};
+
+/// After this time without a response the connection is replaced, or earlier in a short session.
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
+/// Between two attempts while the controller does not respond.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// See the module's documentation.
+pub(crate) struct HeartbeatSender {
+    clock: Clock,
+    raft: RaftNode,
+    sessions: Arc<BrokerSessions>,
+    /// The node's addresses and ordinary connections.
+    peers: Arc<Peers>,
+    connections: Peers,
+}
+
+/// What became of a heartbeat; of several responses the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Outcome {
+    Failed,
+    Delivered,
+    /// Another process has registered with this node id.
+    Replaced,
+}
+
+impl HeartbeatSender {
+    pub(crate) fn new(
+        clock: Clock,
+        raft: RaftNode,
+        sessions: Arc<BrokerSessions>,
+        peers: Arc<Peers>,
+    ) -> Self {
+        Self {
+            clock,
+            raft,
+            sessions,
+            connections: peers.with_own_connections(),
+            peers,
+        }
+    }
+
+    /// Sends heartbeats while `healthy_at` is recent. Returns when another process has replaced this
+    /// broker.
+    pub(crate) async fn run(
+        self,
+        broker_epoch: BrokerEpoch,
+        healthy_at: watch::Receiver<Option<Instant>>,
+    ) {
+        let timing = self.sessions.timing();
+        let interval = timing.heartbeat_interval;
+        let mut leadership = self.raft.leadership();
+        loop {
+            leadership.mark_unchanged();
+            let began = self.clock.now();
+            let age = healthy_at.borrow().map(|at| began.since(at));
+            let round = async {
+                let outcome = match age.filter(|age| *age < timing.stall_max) {
+                    Some(age) => self.send(broker_epoch, age > interval * 2).await,
+                    None => Outcome::Failed,
+                };
+                let pause = match outcome {
+                    Outcome::Failed => interval.min(RETRY),
+                    Outcome::Delivered => interval,
+                    Outcome::Replaced => return outcome,
+                };
+                self.clock.sleep_until(began + pause).await;
+                outcome
+            };
+            tokio::select! {
+                biased;
+                outcome = round => if outcome == Outcome::Replaced {
+                    return;
+                },
+                // A new controller gets a heartbeat at once, even if the old one has not responded.
+                Ok(()) = leadership.changed() => {}
+            }
+        }
+    }
+
+    /// Sends one heartbeat. While the worker threads are stalled, this node does not notice a new
+    /// controller, so the heartbeat goes to all voters.
+    async fn send(&self, broker_epoch: BrokerEpoch, is_stalled: bool) -> Outcome {
+        let (me, quorum) = (self.raft.member(), self.raft.metrics());
+        let mut outcome = Outcome::Failed;
+        if quorum.leadership.is_local {
+            self.sessions
+                .renew(me.node_id, broker_epoch, self.clock.now());
+            outcome = Outcome::Delivered;
+        }
+        let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
+        let (channel, key) = (Channel::Control, PeerApiKey::Heartbeat);
+        let calls: Vec<_> = (quorum.members.iter())
+            .filter(|m| m.member.node_id != me.node_id)
+            .filter(|m| Some(m.member) == quorum.leadership.leader || (is_stalled && m.voter))
+            .map(|m| {
+                let (node, address) = (m.member.node_id, address_of(m, &self.peers));
+                let call = (self.connections).call(node, &address, channel, key, body.clone());
+                (node, call)
+            })
+            .collect();
+        let patience = RESPONSE_MAX.min(self.sessions.timing().timeout * 2 / 3);
+        let deadline = self.clock.now() + patience;
+        for (node, call) in calls {
+            tokio::select! {
+                biased;
+                response = call => outcome = outcome.max(match response {
+                    Ok(body) if body == REPLACED => Outcome::Replaced,
+                    Ok(_) => Outcome::Delivered,
+                    Err(_) => Outcome::Failed,
+                }),
+                () = self.clock.sleep_until(deadline) => {
+                    self.connections.hang_up(node, channel);
+                    // Requests to that controller would wait on a dead connection too.
+                    self.peers.hang_up(node, channel);
+                }
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,101 @@
+//! The timing of broker sessions, derived from three settings.
+//!
+//! The default session is short, so that a silent host fails over quickly. Everything else that makes
+//! heartbeats late keeps Kafka's patience, unless the operator sets `broker.session.timeout.ms`.
+
+use std::time::Duration;
+
+use super::InvalidSetting;
+use super::node_config::Reader;
+
+const TIMEOUT: &str = "broker.session.timeout.ms";
+/// Kafka's default session, which was also that of `chronik.version` 1.
+const LEGACY_TIMEOUT: Duration = Duration::from_secs(9);
+/// With the default session, a stalled broker is fenced after about [`LEGACY_TIMEOUT`].
+const STALL_MAX: Duration = Duration::from_secs(7);
+/// A default session outlasts the slowest controller election, which takes 15 round trips.
+const ROUND_TRIPS_PER_SESSION: u32 = 20;
+
+/// When brokers send heartbeats, and when the controller fences them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SessionTiming {
+    /// At most a third of `timeout`.
+    pub heartbeat_interval: Duration,
+    /// The silence after which a broker is fenced.
+    pub timeout: Duration,
+    /// The same for a broker of `chronik.version` 1, whose default heartbeat interval is 2 s.
+    pub legacy_timeout: Duration,
+    /// How long a broker keeps sending heartbeats while its journal or its worker threads are stalled.
+    pub stall_max: Duration,
+}
+
+impl SessionTiming {
+    pub(super) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
+        let interval = read.millis("broker.heartbeat.interval.ms")?;
+        let timeout = read.millis(TIMEOUT)?;
+        if read.is_given(TIMEOUT) {
+            return Ok(Self::fixed(timeout, interval));
+        }
+        let round_trip = read.millis("chronik.quorum.round.trip.max.ms")?;
+        // 9 to 2 is the ratio of Kafka's defaults.
+        let timeout = timeout
+            .max(round_trip * ROUND_TRIPS_PER_SESSION)
+            .max(interval * 9 / 2);
+        Ok(Self {
+            heartbeat_interval: interval,
+            timeout,
+            legacy_timeout: timeout.max(LEGACY_TIMEOUT),
+            stall_max: (timeout / 2).max(STALL_MAX),
+        })
+    }
+
+    /// For a session timeout that the operator has set.
+    pub(crate) fn fixed(timeout: Duration, heartbeat_interval: Duration) -> Self {
+        Self {
+            heartbeat_interval: heartbeat_interval.min(timeout / 3),
+            timeout,
+            legacy_timeout: timeout,
+            stall_max: timeout / 2,
+        }
+    }
+
+    /// For a node without an internal listener: no broker can take over, so it wakes up less often.
+    pub(crate) fn without_peers(self) -> Self {
+        Self {
+            heartbeat_interval: self.legacy_timeout / 4,
+            timeout: self.legacy_timeout,
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::settings::{NodeConfig, Source};
+
+    /// Heartbeat interval, timeout, legacy timeout and longest stall, in milliseconds.
+    fn timing(given: &[(&str, &str)]) -> [u128; 4] {
+        let given = given.iter();
+        let given = given.map(|(n, v)| ((*n).to_owned(), (*v).to_owned(), Source::Flag));
+        let t = NodeConfig::resolve(given).unwrap().broker_sessions;
+        [
+            t.heartbeat_interval,
+            t.timeout,
+            t.legacy_timeout,
+            t.stall_max,
+        ]
+        .map(|d| d.as_millis())
+    }
+
+    #[test]
+    fn the_default_session_grows_with_round_trip_and_interval_and_a_set_one_is_kept() {
+        let far = ("chronik.quorum.round.trip.max.ms", "250");
+        let slow = ("broker.heartbeat.interval.ms", "2000");
+        let set = ("broker.session.timeout.ms", "3000");
+        assert_eq!(timing(&[]), [200, 1500, 9000, 7000]);
+        assert_eq!(timing(&[far]), [200, 5000, 9000, 7000]);
+        assert_eq!(timing(&[slow]), [2000, 9000, 9000, 7000]);
+        assert_eq!(timing(&[set, far]), [200, 3000, 3000, 1500]);
+        assert_eq!(timing(&[set, slow]), [1000, 3000, 3000, 1500]);
+    }
+}

@@ -1,0 +1,78 @@
+//! Keeps the broker's session alive from its registration on, for as long as the broker is healthy.
+//!
+//! The heartbeats stop when a journal write hangs or the worker threads stall, so that other brokers
+//! take over. They do not wait for any other step of the lifecycle.
+//! Absent: sending them (`metadata/heartbeat_sender.rs`).
+
+use std::sync::Arc;
+
+use chronik_io::task;
+use chronik_raft::RaftNode;
+use chronik_types::Instant;
+use tokio::sync::watch;
+
+use super::has_others;
+use crate::broker::Broker;
+use crate::metadata::broker_sessions::{BrokerSessions, PAUSE};
+use crate::metadata::duplicate_node_id::end_as_replaced;
+use crate::metadata::heartbeat_sender::HeartbeatSender;
+
+/// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused for the disk.
+pub(super) async fn run(
+    node: &Broker,
+    raft: RaftNode,
+    sessions: Arc<BrokerSessions>,
+    disk_hangs: watch::Sender<bool>,
+) {
+    let mut registered = node.broker_epoch.subscribe();
+    let broker_epoch = registered.wait_for(Option::is_some).await.map(|e| *e);
+    let Ok(Some(broker_epoch)) = broker_epoch else {
+        unreachable!("the broker holds the sender");
+    };
+    let (clock, peers) = (node.env.clock.clone(), Arc::clone(&node.peers));
+    let healthy_at = watch::Sender::new(Some(clock.now()));
+    let sender = HeartbeatSender::new(clock, raft, Arc::clone(&sessions), peers);
+    let sending = Box::pin(sender.run(broker_epoch, healthy_at.subscribe()));
+    let sending: task::BoxFuture<'static, ()> = match node.internal {
+        Some(_) => Box::pin(task::on_own_thread(sending)),
+        None => sending,
+    };
+    tokio::select! {
+        biased;
+        () = check_health(node, &sessions, &healthy_at, &disk_hangs) => {}
+        () = sending => end_as_replaced(&node.env.exit).await,
+    }
+}
+
+/// Runs for ever on the worker threads, once per heartbeat interval.
+async fn check_health(
+    node: &Broker,
+    sessions: &BrokerSessions,
+    healthy_at: &watch::Sender<Option<Instant>>,
+    disk_hangs: &watch::Sender<bool>,
+) {
+    let (clock, timing) = (&node.env.clock, sessions.timing());
+    let (mut due, mut awake_since) = (clock.now(), clock.now());
+    loop {
+        let now = clock.now();
+        if now > due + PAUSE {
+            // This process did not run, so the disk is not to blame for that time.
+            awake_since = now;
+        }
+        sessions.note_running(now);
+        let writing = node.replicas.logs().writing_for();
+        let writing = writing.map(|time| time.min(now.since(awake_since)));
+        let hangs =
+            writing > Some(timing.stall_max) && has_others(&node.image(), node.config.node_id);
+        healthy_at.send_replace((!hangs).then_some(now));
+        let has_changed = disk_hangs.send_if_modified(|was| std::mem::replace(was, hangs) != hangs);
+        if hangs && has_changed {
+            tracing::error!(
+                event = "disk_hangs",
+                "a journal write is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
+            );
+        }
+        due = now + timing.heartbeat_interval;
+        clock.sleep_until(due).await;
+    }
+}
