@@ -10,12 +10,15 @@ mod capacity;
 mod configs;
 mod elections;
 mod features;
+mod moves;
+mod operations;
 mod partitions;
 mod raising;
 mod reassignments;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topics;
+mod voters;
 
 use std::collections::BTreeSet;
 
@@ -24,6 +27,8 @@ use chronik_types::{
 };
 
 use self::capacity::Capacity;
+pub use self::moves::KAFKA_REASSIGNMENT;
+pub use self::operations::check_operations_level;
 use crate::election::{Election, Loss, Unclean};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};
@@ -191,6 +196,13 @@ impl Controller {
             ControllerRequest::UpdateFeatures(request) => ControllerResponse::UpdateFeatures(
                 features::update(&self.settings, image, request, out),
             ),
+            ControllerRequest::Operate(request) => {
+                ControllerResponse::Operate(operations::operate(self, image, request, out))
+            }
+            ControllerRequest::AdvanceMoves { concurrent_max } => {
+                let advanced = moves::advance(self, image, *concurrent_max as usize, out);
+                ControllerResponse::AdvanceMoves(advanced)
+            }
         };
         Decision { records, response }
     }
@@ -240,6 +252,7 @@ fn election<'a>(
             false => Unclean::Off,
         },
         full: image.full_brokers().collect(),
+        maintenance: image.brokers_in_maintenance().collect(),
         lost,
     }
 }

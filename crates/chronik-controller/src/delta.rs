@@ -12,7 +12,8 @@ use crate::record::ConfigResource;
 /// The names of what changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
-    /// Whether the cluster came to be, or a feature level or the producer ids moved.
+    /// Whether the cluster was created, or a feature level, the producer ids, a node's intent or a
+    /// planned move changed.
     pub cluster: bool,
     /// Brokers that registered, changed or are gone.
     pub brokers: BTreeSet<NodeId>,
@@ -72,7 +73,9 @@ impl MetadataDelta {
             cluster: before.cluster_id() != after.cluster_id()
                 || before.default_durability() != after.default_durability()
                 || before.features() != after.features()
-                || before.next_producer_id() != after.next_producer_id(),
+                || before.next_producer_id() != after.next_producer_id()
+                || before.intents != after.intents
+                || before.moves != after.moves,
             ..Self::default()
         };
         for node in before.brokers().chain(after.brokers()).map(|b| b.node) {

@@ -11,7 +11,8 @@
 //!         else none
 //!         (whoever asks for the preferred leader gets the first replica, if it is in the ISR and
 //!         active)
-//!         Of the ISR, and of the ELR, whose disk is full comes last, also if it leads
+//!         Within the ISR or ELR, a broker in maintenance comes after the others, and one with a
+//!         full disk last, also if it leads
 //! unclean: ISR becomes [it], and the leader epoch is noted: committed records may be missing. The note
 //!         goes when all replicas are in sync: then nobody holds anything else
 //! ELR:    empty if the ISR is at least min ISR, by the replicas before or after, or the election was
@@ -37,6 +38,8 @@ pub(crate) struct Election<'a> {
     pub(crate) unclean: Unclean,
     /// Whose disks are full.
     pub(crate) full: Vec<NodeId>,
+    /// The brokers in maintenance mode.
+    pub(crate) maintenance: Vec<NodeId>,
     /// Who has lost data since it was in the ISR or ELR.
     pub(crate) lost: Option<(NodeId, Loss)>,
 }
@@ -133,19 +136,14 @@ impl Election<'_> {
         Some(after)
     }
 
-    /// The first of these that may lead, one with room on its disk if there is one.
+    /// The first of these that may lead; if possible one with room on its disk, and not in maintenance.
     fn first(
         &self,
         nodes: impl Iterator<Item = NodeId>,
         may_lead: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
-        let mut able = nodes.filter(may_lead);
-        let first = able.next()?;
-        let has_room = |node: &NodeId| !self.full.contains(node);
-        std::iter::once(first)
-            .chain(able)
-            .find(has_room)
-            .or(Some(first))
+        let able = nodes.filter(may_lead);
+        able.min_by_key(|node| (self.full.contains(node), self.maintenance.contains(node)))
     }
 
     /// Whether a replica has everything that was committed.
@@ -196,7 +194,8 @@ impl Election<'_> {
         }
         let preferred = before.preferred_leader();
         let may_lead = |node: NodeId| {
-            before.isr.contains(&node) && (self.is_active)(node) && !self.full.contains(&node)
+            let is_spared = self.full.contains(&node) || self.maintenance.contains(&node);
+            before.isr.contains(&node) && (self.is_active)(node) && !is_spared
         };
         if before.leader == preferred || !preferred.is_some_and(may_lead) {
             return None;
@@ -253,6 +252,7 @@ mod tests {
                 min_isr: Some(min_isr),
                 unclean,
                 full: Vec::new(),
+                maintenance: Vec::new(),
                 lost: None,
             };
             if let Some(next) = election.change(&state, &nodes(target)) {
@@ -334,6 +334,7 @@ mod tests {
                 min_isr: None,
                 unclean,
                 full: Vec::new(),
+                maintenance: Vec::new(),
                 lost: None,
             };
             let after = election.change(&state, &[])?;
@@ -366,6 +367,7 @@ mod tests {
             min_isr: Some(3),
             unclean: Unclean::Off,
             full: Vec::new(),
+            maintenance: Vec::new(),
             lost: None,
         };
         let after = election.change(&before, &nodes(&[1, 3]));

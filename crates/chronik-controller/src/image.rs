@@ -5,6 +5,7 @@
 //! Absent: who leads the metadata log, which is Raft's to say, and anything not in the log.
 
 mod apply;
+mod intents;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use imbl::{OrdMap, Vector};
 pub use apply::ApplyOutcome;
 
 use crate::durability::{effective_min_isr, topic_durability};
+use crate::intent::{NodeIntent, PlannedMove};
 use crate::record::{ConfigResource, Listener, PartitionRegistration, SupportedFeature};
 
 /// The state of the cluster after one entry of the metadata log.
@@ -34,6 +36,9 @@ pub struct MetadataImage {
     pub(crate) collisions: OrdMap<String, TopicName>,
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub(crate) next_producer_id: ProducerId,
+    /// A node with the default intent has no entry.
+    pub(crate) intents: OrdMap<NodeId, NodeIntent>,
+    pub(crate) moves: OrdMap<(TopicId, PartitionId), PlannedMove>,
     /// Derived from `topics`; a broker without replicas has no entry.
     pub(crate) replica_counts: OrdMap<NodeId, usize>,
 }

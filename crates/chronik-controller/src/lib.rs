@@ -18,7 +18,11 @@ mod election;
 mod entry;
 pub mod group_config;
 mod image;
+mod intent;
+mod operation;
 mod placement;
+mod planner;
+mod readiness;
 mod reassignment;
 mod record;
 mod request;
@@ -29,12 +33,17 @@ pub mod topic_config;
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;
 pub use controller::{
-    Controller, ControllerSettings, Decision, MAX_RECORDS_PER_USER_REQUEST, Random,
+    Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
+    Random, check_operations_level,
 };
 pub use delta::{MetadataDelta, TopicDelta};
 pub use durability::effective_min_isr;
 pub use entry::{EntryTooLarge, MetadataEntry};
 pub use image::{ApplyOutcome, BrokerRegistration, MetadataImage, TopicImage};
+pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
+pub use operation::{
+    Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
+};
 pub use record::{
     BrokerRegistered, ConfigResource, Listener, MetadataRecord, PartitionRegistration,
     Reassignment, SupportedFeature,

@@ -18,13 +18,14 @@ pub(crate) struct Candidate<'a> {
     pub(crate) active: bool,
 }
 
-/// The brokers that are known: registered ones, fenced too, and voters that are not yet.
+/// The brokers that are known and not draining: registered ones, fenced too, and voters that are not
+/// registered yet.
 pub(crate) fn candidates<'a>(
     image: &'a MetadataImage,
     voters: &BTreeSet<NodeId>,
 ) -> Vec<Candidate<'a>> {
     let is_able = |broker: &BrokerRegistration| broker.is_active() && !broker.disk_full;
-    let is_room = image.brokers().any(is_able);
+    let is_room = image.brokers_for_replicas().any(is_able);
     let mut candidates: Vec<_> = image
         .brokers()
         .map(|broker| Candidate {
@@ -42,6 +43,7 @@ pub(crate) fn candidates<'a>(
             });
         }
     }
+    candidates.retain(|candidate| image.node_intent(candidate.node).takes_replicas());
     candidates.sort_by_key(|candidate| candidate.node);
     candidates
 }

@@ -43,7 +43,8 @@ impl PartitionRegistration {
     }
 
     /// The replicas that it has once they do not change any more.
-    pub(crate) fn target_replicas(&self) -> &[NodeId] {
+    #[must_use]
+    pub fn target_replicas(&self) -> &[NodeId] {
         match &self.reassignment {
             Some(reassignment) => &reassignment.target,
             None => &self.replicas,
@@ -51,7 +52,8 @@ impl PartitionRegistration {
     }
 
     /// The replicas that it had before they began to change.
-    fn former_replicas(&self) -> Vec<NodeId> {
+    #[must_use]
+    pub fn former_replicas(&self) -> Vec<NodeId> {
         let had = |node: &NodeId| !self.adding.contains(node);
         match &self.reassignment {
             Some(reassignment) => reassignment.former.clone(),

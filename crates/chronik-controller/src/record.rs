@@ -19,6 +19,7 @@ use chronik_types::{
 };
 
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::intent::{NodeIntent, PlannedMove};
 
 /// One fact.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,6 +104,22 @@ pub enum MetadataRecord {
     ProducerIdsAllocated {
         /// The first free one.
         next: ProducerId,
+    },
+    /// Operators ask something else of a node. From level 2 of `chronik.version`.
+    NodeIntentChanged {
+        /// The node.
+        node: NodeId,
+        /// All that is asked of it now.
+        intent: NodeIntent,
+    },
+    /// A partition's move is planned, or has ended. From level 2 of `chronik.version`.
+    MovePlanned {
+        /// Its topic.
+        topic: TopicId,
+        /// Its number.
+        partition: PartitionId,
+        /// The move; `None` when it is complete or cancelled.
+        planned: Option<PlannedMove>,
     },
 }
 
@@ -230,6 +247,8 @@ mod kind {
     pub(super) const CONFIG_CHANGED: u8 = 10;
     pub(super) const PRODUCER_IDS_ALLOCATED: u8 = 11;
     pub(super) const BROKER_DISK_CHANGED: u8 = 12;
+    pub(super) const NODE_INTENT_CHANGED: u8 = 13;
+    pub(super) const MOVE_PLANNED: u8 = 14;
 }
 
 /// The newest version of a kind that is read.
@@ -255,6 +274,8 @@ impl MetadataRecord {
             Self::PartitionChanged { .. } => kind::PARTITION_CHANGED,
             Self::ConfigChanged { .. } => kind::CONFIG_CHANGED,
             Self::ProducerIdsAllocated { .. } => kind::PRODUCER_IDS_ALLOCATED,
+            Self::NodeIntentChanged { .. } => kind::NODE_INTENT_CHANGED,
+            Self::MovePlanned { .. } => kind::MOVE_PLANNED,
         }
     }
 
@@ -344,6 +365,19 @@ impl MetadataRecord {
                 w.option(value.as_deref(), Writer::str);
             }
             Self::ProducerIdsAllocated { next } => w.i64(next.get()),
+            Self::NodeIntentChanged { node, intent } => {
+                w.node(*node);
+                intent.write(w);
+            }
+            Self::MovePlanned {
+                topic,
+                partition,
+                planned,
+            } => {
+                w.uuid(topic.get());
+                w.i32(partition.get());
+                w.option(planned.as_ref(), |w, planned| planned.write(w));
+            }
         }
     }
 
@@ -411,6 +445,15 @@ impl MetadataRecord {
             kind::PRODUCER_IDS_ALLOCATED => Self::ProducerIdsAllocated {
                 next: ProducerId::new(r.i64()?),
             },
+            kind::NODE_INTENT_CHANGED => Self::NodeIntentChanged {
+                node: r.node()?,
+                intent: NodeIntent::read(r)?,
+            },
+            kind::MOVE_PLANNED => Self::MovePlanned {
+                topic: TopicId::new(r.uuid()?),
+                partition: PartitionId::new(r.i32()?),
+                planned: r.option(PlannedMove::read)?,
+            },
             _ => return Err(unknown_kind(kind)),
         })
     }
@@ -437,6 +480,8 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::PARTITION_CHANGED => "PartitionChanged",
         kind::CONFIG_CHANGED => "ConfigChanged",
         kind::PRODUCER_IDS_ALLOCATED => "ProducerIdsAllocated",
+        kind::NODE_INTENT_CHANGED => "NodeIntentChanged",
+        kind::MOVE_PLANNED => "MovePlanned",
         _ => return None,
     })
 }

@@ -13,6 +13,7 @@ use chronik_types::{
     PartitionId, TopicId, Uuid,
 };
 
+use crate::operation::Operate;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
 
 pub(crate) use kind::RequestKind;
@@ -62,6 +63,14 @@ pub enum ControllerRequest {
     },
     /// Kafka's UpdateFeatures.
     UpdateFeatures(UpdateFeatures),
+    /// A cluster operation. From level 2 of `chronik.version`.
+    Operate(Operate),
+    /// The next step of the planned moves and removals: to be asked for whenever the image has changed.
+    /// From level 2 of `chronik.version`.
+    AdvanceMoves {
+        /// How many partitions may copy data at a time.
+        concurrent_max: u32,
+    },
 }
 
 impl ControllerRequest {
@@ -86,7 +95,9 @@ impl ControllerRequest {
             | Self::AlterPartitionReassignments(_)
             | Self::BalanceLeaders
             | Self::RaiseInternalTopics { .. }
-            | Self::UpdateFeatures(_) => 3,
+            | Self::UpdateFeatures(_)
+            | Self::Operate(_)
+            | Self::AdvanceMoves { .. } => 3,
         }
     }
 
@@ -113,6 +124,8 @@ impl ControllerRequest {
             Self::BalanceLeaders => RequestKind::BalanceLeaders,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,
+            Self::Operate(_) => RequestKind::Operate,
+            Self::AdvanceMoves { .. } => RequestKind::AdvanceMoves,
         }
     }
 }

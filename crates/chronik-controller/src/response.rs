@@ -9,6 +9,7 @@ use chronik_types::{
     BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, TopicId, TopicName,
 };
 
+use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::request::TopicRef;
 
@@ -137,6 +138,10 @@ pub enum ControllerResponse {
     },
     /// The levels are as asked.
     UpdateFeatures(ItemResult<()>),
+    /// What the operation does, or why it was refused.
+    Operate(Plan),
+    /// What the step did.
+    AdvanceMoves(Advanced),
 }
 
 impl ControllerResponse {

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! image: version u8, applied option u64, last decision option u64, cluster, features, brokers,
-//!        topics with partitions, configs, next producer id
+//!        topics with partitions, configs, next producer id, from version 4 a list of records
 //! ```
 //! Version 1 has partitions of their version 1, version 2 says besides whose disks are full, and
-//! version 3 has partitions of their version 2: it is written while one of them needs that.
+//! version 3 has partitions of their version 2: it is written while one of them needs that. Version 4 is
+//! version 3 followed by the records that restore the state of `chronik.version` level 2; it is written
+//! only if there is such state.
 //! Absent: a checksum, which belongs to the snapshot's file and message.
 
 use std::sync::Arc;
@@ -14,14 +16,15 @@ use bytes::Bytes;
 use chronik_types::{BrokerEpoch, ClusterId, LogIndex, ProducerId, TopicId};
 
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::delta::MetadataDelta;
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::record::{
-    BrokerRegistered, ConfigResource, PartitionRegistration, durability_from_number,
-    durability_number, read_topic_name,
+    BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration,
+    durability_from_number, durability_number, read_topic_name,
 };
 
 /// The newest version that is read.
-const NEWEST: u8 = 3;
+const NEWEST: u8 = 4;
 
 impl MetadataImage {
     /// The whole image as bytes.
@@ -29,8 +32,13 @@ impl MetadataImage {
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::default();
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-        let of_partitions = partitions.map(|state| state.version()).max().unwrap_or(1);
-        w.u8(of_partitions + 1);
+        let records = self.intent_records();
+        let version = match records.is_empty() {
+            true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
+            false => 4,
+        };
+        let of_partitions = partition_version(version);
+        w.u8(version);
         w.option(self.applied, |w, index| w.u64(index.get()));
         w.option(self.last_decision, |w, index| w.u64(index.get()));
         w.option(self.cluster, |w, (id, durability)| {
@@ -64,6 +72,9 @@ impl MetadataImage {
             });
         }
         w.i64(self.next_producer_id.get());
+        if version >= 4 {
+            w.list(records.iter(), |w, record| record.write(w));
+        }
         w.bytes.into()
     }
 
@@ -112,8 +123,23 @@ impl MetadataImage {
             image.configs.insert(resource, values);
         }
         image.next_producer_id = ProducerId::new(r.i64()?);
+        if version >= 4 {
+            let index = image.applied.unwrap_or_default();
+            for record in r.list(MetadataRecord::read)? {
+                image.replay(index, &record, &mut MetadataDelta::default());
+            }
+        }
         r.end()?;
         Ok(image)
+    }
+}
+
+/// The version of the partitions in an image of this version.
+const fn partition_version(version: u8) -> u8 {
+    match version {
+        0 | 1 => version,
+        2 => 1,
+        _ => 2,
     }
 }
 
@@ -156,10 +182,7 @@ fn read_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, De
 fn read_topic(r: &mut Reader<'_>, version: u8) -> Result<TopicImage, DecodeError> {
     let id = TopicId::new(r.uuid()?);
     let name = read_topic_name(r)?;
-    let of_partitions = match version {
-        0 | 1 => version,
-        _ => version - 1,
-    };
+    let of_partitions = partition_version(version);
     let partitions = r.list(|r| PartitionRegistration::read(r, of_partitions))?;
     Ok(TopicImage {
         id,

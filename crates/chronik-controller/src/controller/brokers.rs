@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 
 use chronik_types::{BrokerEpoch, Durability, ErrorCode, NodeId, PartitionId, TopicId};
 
-use super::{assumed_index, check_broker_epoch, check_cluster, election};
+use super::operations::set_intent;
+use super::{assumed_index, check_broker_epoch, check_cluster, election, moves};
 use crate::election::Loss;
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
+use crate::intent::{Drain, NodeIntent};
 use crate::record::{BrokerRegistered, MetadataRecord, PartitionRegistration};
 use crate::request::{DirectoryState, RegisterBroker, UpdateBrokerStatus, WantedStatus};
 use crate::response::{ApiError, ItemResult};
@@ -24,6 +26,12 @@ pub(super) fn register(
         return Err(ApiError::bare(ErrorCode::NotController));
     };
     check_cluster(cluster_id, request.cluster_id)?;
+    if image.is_removed(request.node, request.directory_id) {
+        return Err(ApiError::new(
+            ErrorCode::StaleBrokerEpoch,
+            format!("Broker {} was removed from the cluster.", request.node),
+        ));
+    }
     check_directory(image, request)?;
     check_features(image, request)?;
     let assumed = BrokerEpoch::new(assumed_index(image).get());
@@ -51,6 +59,10 @@ pub(super) fn register(
     };
     if amends.is_none() {
         end_previous_broker_epoch(image, request, before, records);
+    }
+    if let Drain::Removed(_) = image.node_intent(request.node).drain {
+        // Another directory under the id of a removed node is a new node.
+        set_intent(image, request.node, NodeIntent::default(), records);
     }
     records.push(MetadataRecord::BrokerRegistered(BrokerRegistered {
         node: request.node,
@@ -303,6 +315,7 @@ pub(super) fn remove(
         (state.copies() > 1).then_some(Loss::Everything)
     };
     withdraw(image, node, &loss, records);
+    moves::forget_moves_to(image, node, records);
     records.push(MetadataRecord::BrokerRemoved { node });
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::capacity::Capacity;
-use super::topics::{check_assignment, excessive, new_partitions, place_checked};
+use super::topics::{check_assignment, excessive, new_partitions, place_checked, with_draining};
 use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random, check_broker_epoch, election};
 use crate::election::Loss;
 use crate::image::{MetadataImage, TopicImage};
@@ -90,15 +90,17 @@ fn create_one(
     if records.len() + added > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());
     }
+    let zero = PartitionId::new(0);
     let factor = topic
-        .partition(PartitionId::new(0))
-        .map_or(1, |partition| partition.target_replicas().len());
+        .partition(zero)
+        .map_or(1, |state| image.final_replicas(topic.id, zero, state).len());
     let first = PartitionId::new(i32::try_from(present).unwrap_or(i32::MAX));
     let placements = match &request.assignments {
         Some(assignments) => assigned(image, topic, assignments, added, factor)?,
         None => {
             let known = candidates(image, &controller.voters);
             place_checked(&known, added, factor, random).map_err(|why| {
+                let why = with_draining(image, why);
                 ApiError::new(
                     ErrorCode::InvalidReplicationFactor,
                     format!("Unable to replicate the partition {factor} time(s): {why}"),

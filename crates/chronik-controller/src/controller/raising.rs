@@ -21,14 +21,16 @@ pub(super) fn raise(
     wanted: &[WantedReplicas],
     records: &mut Vec<MetadataRecord>,
 ) -> usize {
-    let brokers: Vec<_> = image.brokers().filter(|b| b.is_active()).collect();
+    let brokers: Vec<_> = image.brokers_for_replicas().collect();
     for wanted in wanted {
         let factor = wanted.factor.min(brokers.len());
         let Some(topic) = image.topic(&wanted.topic) else {
             continue;
         };
-        let lacks = |(_, state): &(PartitionId, &PartitionRegistration)| {
-            let is_settled = state.reassignment.is_none() && state.leader.is_some();
+        let lacks = |(id, state): &(PartitionId, &PartitionRegistration)| {
+            let is_moving =
+                state.reassignment.is_some() || image.planned_move(topic.id, *id).is_some();
+            let is_settled = !is_moving && state.leader.is_some();
             state.replicas.len() < factor && is_settled
         };
         let lacking = topic.partitions().filter(lacks);

@@ -5,8 +5,8 @@
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
 use super::capacity::Capacity;
-use super::topics::{check_replicas, excessive};
-use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, election};
+use super::topics::{check_not_draining, check_replicas, excessive};
+use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, election, moves};
 use crate::election::Election;
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -29,21 +29,22 @@ pub(super) fn alter(
         let mut answers = Vec::with_capacity(partitions.len());
         for asked in partitions {
             let result = alter_one(image, request, name, asked, &mut capacity);
-            answers.push((asked.partition, result.map(|record| records.extend(record))));
+            answers.push((asked.partition, result.map(|made| records.extend(made))));
         }
         results.push((name.clone(), answers));
     }
     Ok(results)
 }
 
-/// The record that is needed, if any. If a partition is named twice, the last one counts.
+/// The records that are needed. If a partition is named twice, the last one counts. A planned move of
+/// the partition ends: this request replaces it.
 fn alter_one(
     image: &MetadataImage,
     request: &AlterPartitionReassignments,
     name: &str,
     asked: &PartitionReassignment,
     capacity: &mut Capacity<'_>,
-) -> ItemResult<Option<MetadataRecord>> {
+) -> ItemResult<Vec<MetadataRecord>> {
     let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
     let id = asked.partition;
     let topic = image.topic(name).ok_or_else(|| {
@@ -59,6 +60,7 @@ fn alter_one(
     let after = match &asked.replicas {
         Some(target) => {
             check_replicas(image, target)?;
+            check_not_draining(image, target.iter().filter(|n| !state.replicas.contains(n)))?;
             check_factor(request, state, target)?;
             if !topic.name.is_internal() {
                 capacity.take(target.iter().filter(|node| !state.replicas.contains(node)))?;
@@ -67,11 +69,12 @@ fn alter_one(
         }
         None => cancel(&rules, topic, id, state)?,
     };
-    Ok(after.map(|registration| MetadataRecord::PartitionChanged {
-        topic: topic.id,
-        partition: id,
-        registration,
-    }))
+    let mut records = Vec::new();
+    moves::push_change(topic, id, after, &mut records);
+    if image.planned_move(topic.id, id).is_some() {
+        moves::push_end(topic, id, &mut records);
+    }
+    Ok(records)
 }
 
 fn check_factor(
@@ -91,7 +94,7 @@ fn check_factor(
 
 /// The former replicas are back at once; where too few of them are in sync, whoever came stays until they
 /// are. They are not back if nobody may lead then: in that case those who came have what the others lack.
-fn cancel(
+pub(super) fn cancel(
     rules: &Election<'_>,
     topic: &TopicImage,
     id: PartitionId,

@@ -5,7 +5,9 @@ mod capacity;
 mod elections;
 mod features;
 mod model;
+mod operations;
 mod reassignments;
+mod rebalance;
 mod topics;
 
 use std::fmt::Write as _;

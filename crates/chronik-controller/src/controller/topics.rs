@@ -207,11 +207,24 @@ fn placed(
     };
     let partitions = usize::try_from(wanted_partitions(controller, topic)).unwrap_or(1);
     place_checked(&known, partitions, factor.max(1), random).map_err(|why| {
+        let why = with_draining(image, why);
         ApiError::new(
             ErrorCode::InvalidReplicationFactor,
             format!("Unable to replicate the partition {factor} time(s): {why}"),
         )
     })
+}
+
+/// Adds to the reason why a placement failed that draining brokers did not count.
+pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
+    let draining: Vec<_> = image.draining_nodes().map(|n| n.to_string()).collect();
+    match draining.is_empty() {
+        true => why,
+        false => format!(
+            "{why} Draining brokers do not count: {}.",
+            draining.join(", ")
+        ),
+    }
 }
 
 /// Places, or says why that cannot be.
@@ -279,6 +292,7 @@ pub(super) fn check_assignment(
     factor: Option<usize>,
 ) -> ItemResult<()> {
     check_replicas(image, replicas)?;
+    check_not_draining(image, replicas.iter())?;
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     if let Some(factor) = factor.filter(|factor| *factor != replicas.len()) {
         return refuse(format!(
@@ -294,6 +308,20 @@ pub(super) fn check_assignment(
         ));
     }
     Ok(())
+}
+
+/// Refuses new replicas on a draining node.
+pub(super) fn check_not_draining<'a>(
+    image: &MetadataImage,
+    mut new: impl Iterator<Item = &'a NodeId>,
+) -> ItemResult<()> {
+    match new.find(|node| !image.node_intent(**node).takes_replicas()) {
+        None => Ok(()),
+        Some(node) => Err(ApiError::new(
+            ErrorCode::InvalidReplicaAssignment,
+            format!("The manual partition assignment includes broker {node}, which is draining."),
+        )),
+    }
 }
 
 /// Whether a client chose brokers that there are, and each once.
@@ -343,9 +371,8 @@ pub(super) fn new_partitions(
             registration: PartitionRegistration {
                 leader: isr
                     .iter()
-                    .find(|node| !full.contains(node))
-                    .or_else(|| isr.first())
-                    .copied(),
+                    .copied()
+                    .min_by_key(|node| (full.contains(node), image.node_intent(*node).maintenance)),
                 replicas,
                 isr,
                 ..PartitionRegistration::default()

@@ -12,6 +12,7 @@ use chronik_types::{BrokerEpoch, LogIndex, PartitionId, TopicId};
 use super::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::delta::{MetadataDelta, TopicDelta};
 use crate::entry::MetadataEntry;
+use crate::intent::NodeIntent;
 use crate::record::{BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration};
 
 /// What an entry did.
@@ -96,6 +97,7 @@ impl MetadataImage {
                 if self.brokers.remove(node).is_some() {
                     delta.brokers.insert(*node);
                 }
+                delta.cluster |= self.intents.remove(node).is_some();
                 let resource = ConfigResource::Broker(*node);
                 if self.configs.remove(&resource).is_some() {
                     delta.configs.insert(resource);
@@ -123,6 +125,25 @@ impl MetadataImage {
             }
             MetadataRecord::ProducerIdsAllocated { next } => {
                 self.next_producer_id = *next;
+                delta.cluster = true;
+            }
+            MetadataRecord::NodeIntentChanged { node, intent } => {
+                match *intent == NodeIntent::default() {
+                    true => self.intents.remove(node),
+                    false => self.intents.insert(*node, *intent),
+                };
+                delta.cluster = true;
+            }
+            MetadataRecord::MovePlanned {
+                topic,
+                partition,
+                planned,
+            } => {
+                let key = (*topic, *partition);
+                match planned.as_ref().filter(|_| self.topics.contains_key(topic)) {
+                    Some(planned) => self.moves.insert(key, planned.clone()),
+                    None => self.moves.remove(&key),
+                };
                 delta.cluster = true;
             }
         }
@@ -186,8 +207,9 @@ impl MetadataImage {
         let Some(topic) = self.topics.remove(&id) else {
             return;
         };
-        for (_, state) in topic.partitions() {
+        for (partition, state) in topic.partitions() {
             self.count_replicas(&state.replicas, &[]);
+            delta.cluster |= self.moves.remove(&(id, partition)).is_some();
         }
         if self.names.get(&topic.name) == Some(&id) {
             self.names.remove(&topic.name);

@@ -112,6 +112,20 @@ fn broker() -> impl Strategy<Value = BrokerRegistered> {
         )
 }
 
+fn drain() -> impl Strategy<Value = crate::Drain> {
+    use crate::Drain;
+    prop_oneof![
+        prop::sample::select(vec![Drain::Off, Drain::Draining, Drain::Removing]),
+        uuid().prop_map(|id| Drain::Removed(DirectoryId::new(id))),
+    ]
+}
+
+fn planned_move() -> impl Strategy<Value = PlannedMove> {
+    use crate::MoveCause::{Drain, Reassign, Rebalance, ReplicationFactor};
+    let cause = prop::sample::select(vec![Drain, Reassign, Rebalance, ReplicationFactor]);
+    (nodes(), cause).prop_map(|(target, cause)| PlannedMove { target, cause })
+}
+
 fn record() -> impl Strategy<Value = MetadataRecord> {
     let partition = || (uuid().prop_map(TopicId::new), any::<i32>(), registration());
     prop_oneof![
@@ -171,6 +185,23 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
         any::<i64>().prop_map(|next| MetadataRecord::ProducerIdsAllocated {
             next: ProducerId::new(next)
         }),
+        (any::<(i32, bool, Option<bool>)>(), drain()).prop_map(
+            |((node, maintenance, vote), drain)| MetadataRecord::NodeIntentChanged {
+                node: NodeId::new(node),
+                intent: NodeIntent {
+                    maintenance,
+                    drain,
+                    vote,
+                },
+            }
+        ),
+        (topic_id(), any::<i32>(), prop::option::of(planned_move())).prop_map(
+            |(topic, id, planned)| MetadataRecord::MovePlanned {
+                topic,
+                partition: PartitionId::new(id),
+                planned,
+            }
+        ),
     ]
 }
 

@@ -57,6 +57,8 @@ kinds! {
     RaiseInternalTopics = 13;
     UpdateFeatures = 14;
     AlterPartitionReassignments = 15;
+    Operate = 16;
+    AdvanceMoves = 17;
 }
 
 impl RequestKind {

@@ -21,6 +21,7 @@ use super::{
     TopicRef, UpdateBrokerStatus, UpdateFeatures, UpgradeType, WantedReplicas, WantedStatus,
 };
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::operation::Operate;
 use crate::record::{
     ConfigResource, Listener, SupportedFeature, durability_from_number, durability_number,
 };
@@ -66,6 +67,8 @@ impl ControllerRequest {
                 w.list(request.updates.iter(), |w, update| update.write(w));
                 w.bool(request.validate_only);
             }
+            Self::Operate(request) => request.write(&mut w),
+            Self::AdvanceMoves { concurrent_max } => w.u32(*concurrent_max),
         }
         w.bytes
     }
@@ -114,6 +117,10 @@ impl ControllerRequest {
                 Self::AlterPartitionReassignments(AlterPartitionReassignments::read(r)?)
             }
             RequestKind::BalanceLeaders => Self::BalanceLeaders,
+            RequestKind::Operate => Self::Operate(Operate::read(r)?),
+            RequestKind::AdvanceMoves => Self::AdvanceMoves {
+                concurrent_max: r.u32()?,
+            },
             RequestKind::RaiseInternalTopics => Self::RaiseInternalTopics {
                 wanted: r.list(WantedReplicas::read)?,
             },

@@ -18,6 +18,7 @@ use super::{
     DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
 };
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration, read_topic_name};
 use crate::request::{RequestKind, TopicRef};
 
@@ -39,6 +40,8 @@ impl ControllerResponse {
             Self::BalanceLeaders(_) => RequestKind::BalanceLeaders,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,
+            Self::Operate(_) => RequestKind::Operate,
+            Self::AdvanceMoves(_) => RequestKind::AdvanceMoves,
         }
     }
 
@@ -88,6 +91,8 @@ impl ControllerResponse {
                 w.bool(balanced.are_more);
             }
             Self::RaiseInternalTopics { added } => w.count(*added),
+            Self::Operate(plan) => plan.write(w),
+            Self::AdvanceMoves(advanced) => advanced.write(w),
         }
     }
 
@@ -138,6 +143,8 @@ impl ControllerResponse {
                 added: r.u32()? as usize,
             },
             RequestKind::UpdateFeatures => Self::UpdateFeatures(read_result(r, read_nothing)?),
+            RequestKind::Operate => Self::Operate(Plan::read(r)?),
+            RequestKind::AdvanceMoves => Self::AdvanceMoves(Advanced::read(r)?),
         })
     }
 }
@@ -209,12 +216,12 @@ fn read_each(r: &mut Reader<'_>) -> Result<PartitionResults, DecodeError> {
 }
 
 impl ApiError {
-    fn write(&self, w: &mut Writer) {
+    pub(crate) fn write(&self, w: &mut Writer) {
         w.i16(self.code.code());
         w.option(self.message.as_deref(), Writer::str);
     }
 
-    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             code: ErrorCode::from_code(r.i16()?)
                 .ok_or(DecodeError::Invalid { what: "error code" })?,

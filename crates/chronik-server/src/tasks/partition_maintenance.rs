@@ -86,7 +86,7 @@ async fn raise(node: &Broker, raft: &RaftNode) {
 }
 
 fn lacks_replicas(image: &MetadataImage, factor: usize) -> bool {
-    let wanted = factor.min(image.brokers().filter(|broker| broker.is_active()).count());
+    let wanted = factor.min(image.brokers_for_replicas().count());
     let topic = image.topic(CONSUMER_OFFSETS);
     topic.is_some_and(|topic| {
         topic

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{LeaderEpoch, PartitionEpoch};
 
 use super::*;
-use crate::PartitionRegistration;
 use crate::request::{
     AlterPartitionReassignments, ElectLeaders, ElectionType, PartitionReassignment, WantedReplicas,
 };
+use crate::{Operation, PartitionRegistration};
 
 const INTERNAL: &str = "__consumer_offsets";
 const MEMORY: &str = "memory";
@@ -48,7 +48,7 @@ fn common_prefix(a: &[u32], b: &[u32]) -> usize {
 impl Model {
     fn new(brokers: i32) -> Self {
         let mut model = Self {
-            world: World::new(),
+            world: World::at_newest_level(),
             directories: (1..=brokers).map(|id| (id, 100 + id as u8)).collect(),
             next_directory: 150,
             logs: BTreeMap::new(),
@@ -259,6 +259,24 @@ impl Model {
             .submit(ControllerRequest::AlterPartitionReassignments(request));
     }
 
+    /// An operator starts or cancels an operation; the controller may refuse it.
+    fn operate(&mut self, id: i32, how: u8, more: u8) {
+        let name = TOPICS[usize::from(more) % TOPICS.len()].to_owned();
+        let operation = match how % 9 {
+            0 => Operation::Drain(node(id)),
+            1 => Operation::Undrain(node(id)),
+            2 => Operation::RemoveNode(node(id)),
+            3 => Operation::Maintenance(node(id), more.is_multiple_of(2)),
+            4 | 5 => Operation::SetReplicationFactor(vec![(name, i16::from(more % 4) + 1)]),
+            6 => Operation::Rebalance {
+                dead: vec![node(id)],
+            },
+            7 => Operation::ContinueDrains,
+            _ => Operation::CancelMoves(Vec::new()),
+        };
+        self.world.operate(operation);
+    }
+
     /// Brokers that are there delete what lies on others now.
     fn delete_moved(&mut self) {
         let image = &self.world.image;
@@ -333,6 +351,12 @@ impl Model {
                     .submit(ControllerRequest::RemoveBroker { node: node(id) });
             }
             22 | 23 => self.reassign(who, how, more),
+            24 | 25 => self.operate(id, how, more),
+            26..=28 => {
+                let concurrent_max = u32::from(how % 3) + 1;
+                self.world
+                    .submit(ControllerRequest::AdvanceMoves { concurrent_max });
+            }
             _ if !is_registered => {}
             17 if how % 3 == 0 => {
                 self.world.status(id, WantedStatus::DiskFull);
@@ -456,7 +480,7 @@ proptest! {
     #[test]
     fn whatever_happens_a_clean_leader_has_what_was_committed(
         brokers in 3..6,
-        steps in proptest::collection::vec((0_u8..24, any::<u8>(), any::<u8>(), any::<u8>()), 1..150),
+        steps in proptest::collection::vec((0_u8..29, any::<u8>(), any::<u8>(), any::<u8>()), 1..150),
     ) {
         let mut model = Model::new(brokers);
         for which in 0..3 {

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::operation::{Disk, Operation, Usage};
 use crate::record::tests::{feature, listener, nodes, resource, topic_id, topic_ref, uuid};
 
 fn node() -> impl Strategy<Value = NodeId> {
@@ -239,7 +240,41 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             })
             .prop_map(Request::UpdateFeatures)
             .boxed(),
+        RequestKind::Operate => (operation(), usage(), any::<bool>())
+            .prop_map(|(operation, usage, dry_run)| Operate {
+                operation,
+                usage,
+                dry_run,
+            })
+            .prop_map(Request::Operate)
+            .boxed(),
+        RequestKind::AdvanceMoves => any::<u32>()
+            .prop_map(|concurrent_max| Request::AdvanceMoves { concurrent_max })
+            .boxed(),
     }
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    prop_oneof![
+        node().prop_map(Operation::AddVoter),
+        node().prop_map(Operation::RemoveVoter),
+        node().prop_map(Operation::OfferVote),
+        (node(), any::<bool>()).prop_map(|(node, on)| Operation::Maintenance(node, on)),
+        node().prop_map(Operation::Drain),
+        node().prop_map(Operation::Undrain),
+        node().prop_map(Operation::RemoveNode),
+        Just(Operation::ContinueDrains),
+        vec(any::<(String, i16)>(), 0..3).prop_map(Operation::SetReplicationFactor),
+        vec((any::<String>(), partition(), nodes()), 0..3).prop_map(Operation::Reassign),
+        nodes().prop_map(|dead| Operation::Rebalance { dead }),
+        vec((any::<String>(), vec(partition(), 0..3)), 0..3).prop_map(Operation::CancelMoves),
+    ]
+}
+
+fn usage() -> impl Strategy<Value = Usage> {
+    let disk = any::<(u64, u64)>().prop_map(|(total, usable)| Disk { total, usable });
+    let sizes = btree_map((topic_id(), partition()), any::<u64>(), 0..3);
+    (btree_map(node(), disk, 0..3), sizes).prop_map(|(disks, sizes)| Usage { disks, sizes })
 }
 
 /// One request of every kind.

@@ -6,8 +6,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::operation::{Disk, Load, Move, NodeChange, Unplaced};
 use crate::record::Reassignment;
-use crate::record::tests::{registration, resource, topic_id, topic_name, topic_ref};
+use crate::record::tests::{nodes, registration, resource, topic_id, topic_name, topic_ref};
 
 /// What `value` gives, or an error.
 fn result<T: std::fmt::Debug>(
@@ -102,7 +103,48 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
             })
             .boxed(),
         RequestKind::UpdateFeatures => nothing().prop_map(Response::UpdateFeatures).boxed(),
+        RequestKind::Operate => plan().prop_map(Response::Operate).boxed(),
+        RequestKind::AdvanceMoves => (any::<u32>(), nodes())
+            .prop_map(|(finished, removed)| Response::AdvanceMoves(Advanced { finished, removed }))
+            .boxed(),
     }
+}
+
+fn plan() -> impl Strategy<Value = Plan> {
+    let step = (any::<(String, i32, u64)>(), nodes(), nodes());
+    let step = step.prop_map(|((topic, id, bytes), from, to)| Move {
+        topic,
+        partition: PartitionId::new(id),
+        from,
+        to,
+        bytes,
+    });
+    let load = || {
+        any::<(u32, u32, u64)>().prop_map(|(replicas, leaders, bytes)| Load {
+            replicas,
+            leaders,
+            bytes,
+        })
+    };
+    let change = (any::<(i32, Option<(u64, u64)>)>(), load(), load());
+    let change = change.prop_map(|((node, disk), before, after)| NodeChange {
+        node: NodeId::new(node),
+        before,
+        after,
+        disk_after: disk.map(|(total, usable)| Disk { total, usable }),
+    });
+    let unplaced = any::<(String, i32, String)>().prop_map(|(topic, id, reason)| Unplaced {
+        topic,
+        partition: PartitionId::new(id),
+        reason,
+    });
+    let parts = (vec(step, 0..2), vec(change, 0..2), vec(unplaced, 0..2));
+    (result(Just(())), parts).prop_map(|(result, (moves, nodes, unplaced))| Plan {
+        refusal: result.err(),
+        moves,
+        nodes,
+        unplaced,
+    })
 }
 
 /// One answer of every kind.

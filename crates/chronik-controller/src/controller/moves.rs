@@ -1,0 +1,264 @@
+//! Carries planned moves out, cancels them, and completes the removal of drained nodes.
+//!
+//! ```text
+//! queued ─(a slot is free, its nodes are up)─► reassignment ─(complete)─► preferred leader, entry deleted
+//! Removing ─(no replicas left)─► not a voter ─(Raft agrees)─► unregistered, Removed
+//! ```
+//! Every step follows from the image alone, so any controller continues where another one stopped.
+
+use std::collections::BTreeSet;
+
+use chronik_types::{NodeId, PartitionId};
+
+use super::operations::{partition_in, refuse, set_intent, topic_named};
+use super::{Controller, election, reassignments, voters};
+use crate::image::{MetadataImage, TopicImage};
+use crate::intent::{Drain, MoveCause, NodeIntent};
+use crate::operation::{Advanced, Move, Plan, Unplaced};
+use crate::record::{MetadataRecord, PartitionRegistration};
+use crate::response::ItemResult;
+
+/// The cause of a move that AlterPartitionReassignments started.
+pub const KAFKA_REASSIGNMENT: &str = "kafka-api";
+
+/// The most records of one step, so that leaderships move in small batches.
+const RECORDS_MAX: usize = 200;
+
+/// Whether a node's drain or removal is unfinished.
+pub(super) fn is_leaving(image: &MetadataImage, node: NodeId) -> bool {
+    match image.node_intent(node).drain {
+        Drain::Draining => image.replica_count(node) > 0,
+        Drain::Removing => true,
+        Drain::Off | Drain::Removed(_) => false,
+    }
+}
+
+/// Finishes what is complete, and starts queued moves while fewer than `concurrent_max` copy data.
+pub(super) fn advance(
+    controller: &Controller,
+    image: &MetadataImage,
+    concurrent_max: usize,
+    records: &mut Vec<MetadataRecord>,
+) -> Advanced {
+    let mut advanced = Advanced::default();
+    let is_active = |node| image.is_active(node);
+    let (mut copying, mut queued) = (0, Vec::new());
+    for (topic, id, planned) in image.planned_moves() {
+        let Some(topic) = image.topic_by_id(topic) else {
+            continue;
+        };
+        let Some(state) = topic.partition(id) else {
+            continue;
+        };
+        let target = planned.target.as_slice();
+        let mut new = target.iter().filter(|node| !state.isr.contains(node));
+        let copies = new
+            .clone()
+            .any(|node| !state.former_replicas().contains(node));
+        // A move that waits for a node takes no slot: it would hold up all others.
+        let can_run = state.leader.is_some()
+            && new.all(|node| is_active(*node) || state.former_replicas().contains(node));
+        if state.target_replicas() != target {
+            queued.extend(can_run.then_some((topic, id, state, target, copies)));
+        } else if state.reassignment.is_some() {
+            copying += usize::from(copies && can_run);
+        } else if records.len() < RECORDS_MAX {
+            let rules = election(image, &topic.name, &is_active, None);
+            push_change(topic, id, rules.prefer(state), records);
+            push_end(topic, id, records);
+            advanced.finished += 1;
+        }
+    }
+    for (topic, id, state, target, copies) in queued {
+        if records.len() >= RECORDS_MAX {
+            break;
+        }
+        if !copies || copying < concurrent_max {
+            copying += usize::from(copies);
+            let rules = election(image, &topic.name, &is_active, None);
+            let started = rules.settle(state, state.reassigned(target));
+            push_change(topic, id, started, records);
+        }
+    }
+    // Only in a step of its own: a move that starts in this one may name the node.
+    if records.is_empty() {
+        advanced.removed = complete_removals(controller, image, records);
+    }
+    advanced
+}
+
+/// Takes the vote from nodes that are being removed and have no replicas, and then unregisters them.
+fn complete_removals(
+    controller: &Controller,
+    image: &MetadataImage,
+    records: &mut Vec<MetadataRecord>,
+) -> Vec<NodeId> {
+    let mut removed = Vec::new();
+    for (node, intent) in image.node_intents() {
+        if intent.drain != Drain::Removing || image.replica_count(node) > 0 {
+            continue;
+        }
+        if controller.voters.contains(&node) {
+            voters::set_vote(image, node, false, records);
+            continue;
+        }
+        let directory = image.broker(node).map(|broker| broker.directory_id);
+        records.push(MetadataRecord::BrokerRemoved { node });
+        records.extend(
+            directory.map(|directory| MetadataRecord::NodeIntentChanged {
+                node,
+                intent: NodeIntent {
+                    maintenance: false,
+                    drain: Drain::Removed(directory),
+                    vote: Some(false),
+                },
+            }),
+        );
+        removed.push(node);
+    }
+    removed
+}
+
+pub(super) fn push_change(
+    topic: &TopicImage,
+    partition: PartitionId,
+    change: Option<PartitionRegistration>,
+    records: &mut Vec<MetadataRecord>,
+) {
+    records.extend(change.map(|registration| MetadataRecord::PartitionChanged {
+        topic: topic.id,
+        partition,
+        registration,
+    }));
+}
+
+pub(super) fn push_end(
+    topic: &TopicImage,
+    partition: PartitionId,
+    records: &mut Vec<MetadataRecord>,
+) {
+    records.push(MetadataRecord::MovePlanned {
+        topic: topic.id,
+        partition,
+        planned: None,
+    });
+}
+
+/// Ends a node's drain or removal. Replicas that have moved stay where they are.
+pub(super) fn undrain(
+    image: &MetadataImage,
+    node: NodeId,
+    records: &mut Vec<MetadataRecord>,
+) -> Plan {
+    stop_draining(image, node, records);
+    let is_meant = |topic: &TopicImage, id, state: &PartitionRegistration| {
+        image.planned_move(topic.id, id).is_some_and(|planned| {
+            planned.cause == MoveCause::Drain
+                && state.replicas.contains(&node)
+                && !planned.target.contains(&node)
+        })
+    };
+    cancel_where(image, is_meant, records)
+}
+
+fn stop_draining(image: &MetadataImage, node: NodeId, records: &mut Vec<MetadataRecord>) {
+    let intent = NodeIntent {
+        drain: Drain::Off,
+        ..image.node_intent(node)
+    };
+    set_intent(image, node, intent, records);
+}
+
+/// Cancels the moves of the named partitions, or all moves together with the unfinished drains.
+pub(super) fn cancel(
+    image: &MetadataImage,
+    topics: &[(String, Vec<PartitionId>)],
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    if topics.is_empty() {
+        for node in image.draining_nodes().filter(|n| is_leaving(image, *n)) {
+            stop_draining(image, node, records);
+        }
+        return Ok(cancel_where(image, |_, _, _| true, records));
+    }
+    let mut named = BTreeSet::new();
+    for (name, partitions) in topics {
+        let topic = topic_named(image, name)?;
+        let all = topic.partitions().map(|(id, _)| id);
+        let all = all.take_while(|_| partitions.is_empty());
+        for id in all.chain(partitions.iter().copied()) {
+            partition_in(topic, id)?;
+            let planned = image.planned_move(topic.id, id);
+            if planned.is_some_and(|planned| planned.cause == MoveCause::Drain) {
+                return refuse(format!(
+                    "{name}-{id} is moving because a node is draining; `chronik cluster undrain` \
+                     cancels a drain."
+                ));
+            }
+            named.insert((topic.id, id));
+        }
+    }
+    let is_named =
+        |topic: &TopicImage, id, _: &PartitionRegistration| named.contains(&(topic.id, id));
+    Ok(cancel_where(image, is_named, records))
+}
+
+fn cancel_where(
+    image: &MetadataImage,
+    is_meant: impl Fn(&TopicImage, PartitionId, &PartitionRegistration) -> bool,
+    records: &mut Vec<MetadataRecord>,
+) -> Plan {
+    let mut plan = Plan::default();
+    let is_active = |node| image.is_active(node);
+    for topic in image.topics() {
+        for (id, state) in topic.partitions() {
+            let is_planned = image.planned_move(topic.id, id).is_some();
+            let is_running = state.reassignment.is_some();
+            if !(is_planned || is_running) || !is_meant(topic, id, state) {
+                continue;
+            }
+            if is_running {
+                let rules = election(image, &topic.name, &is_active, None);
+                let Ok(reverted) = reassignments::cancel(&rules, topic, id, state) else {
+                    plan.unplaced.push(Unplaced {
+                        topic: topic.name.to_string(),
+                        partition: id,
+                        reason: "the move goes on, because none of the former replicas is in sync"
+                            .to_owned(),
+                    });
+                    continue;
+                };
+                push_change(topic, id, reverted, records);
+            }
+            if is_planned {
+                push_end(topic, id, records);
+            }
+            plan.moves.push(Move {
+                topic: topic.name.to_string(),
+                partition: id,
+                from: state.former_replicas(),
+                to: image.final_replicas(topic.id, id, state).to_vec(),
+                bytes: 0,
+            });
+        }
+    }
+    plan
+}
+
+/// Drops the moves that would add a replica on a node that is being unregistered, and have not begun.
+pub(super) fn forget_moves_to(
+    image: &MetadataImage,
+    node: NodeId,
+    records: &mut Vec<MetadataRecord>,
+) {
+    for (topic, id, planned) in image.planned_moves() {
+        if let Some(topic) = image.topic_by_id(topic)
+            && planned.target.contains(&node)
+            && topic
+                .partition(id)
+                .is_some_and(|s| !s.replicas.contains(&node))
+        {
+            push_end(topic, id, records);
+        }
+    }
+}

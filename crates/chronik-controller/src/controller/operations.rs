@@ -1,0 +1,392 @@
+//! Checks a cluster operation and records its intent. `moves` carries it out step by step.
+//!
+//! An operation is accepted whole or not at all. Only a rebalance goes ahead without the partitions
+//! that it cannot place.
+
+use std::collections::BTreeSet;
+
+use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId};
+
+use super::topics::check_replicas;
+use super::{Controller, election, elections, moves, voters};
+use crate::image::{MetadataImage, TopicImage};
+use crate::intent::{Drain, MoveCause, NodeIntent};
+use crate::operation::{Operate, Operation, Plan, Unplaced};
+use crate::planner::Planner;
+use crate::record::{MetadataRecord, PartitionRegistration};
+use crate::response::{ApiError, ItemResult};
+
+/// The most topics that one error message names.
+const NAMED_MAX: usize = 10;
+
+pub(super) fn operate(
+    controller: &Controller,
+    image: &MetadataImage,
+    request: &Operate,
+    records: &mut Vec<MetadataRecord>,
+) -> Plan {
+    let plan = decide(controller, image, request, records).unwrap_or_else(Plan::from);
+    if plan.refusal.is_some() || request.dry_run {
+        records.clear();
+    }
+    plan
+}
+
+/// Refuses while the cluster is at a level that has no operations.
+pub fn check_operations_level(image: &MetadataImage) -> ItemResult<()> {
+    if image.has_level(ChronikVersion::Operations) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        ErrorCode::UnsupportedVersion,
+        "This operation needs level 2 of chronik.version. Upgrade all nodes, then run \
+         `chronik cluster upgrade`.",
+    ))
+}
+
+fn decide(
+    controller: &Controller,
+    image: &MetadataImage,
+    request: &Operate,
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    check_operations_level(image)?;
+    let limit = controller.settings.partitions_per_node_max;
+    let planner = || Planner::new(image, &request.usage, limit);
+    match &request.operation {
+        Operation::AddVoter(node) => voters::add(controller, image, *node, records)?,
+        Operation::RemoveVoter(node) => voters::remove(controller, image, *node, records)?,
+        Operation::OfferVote(node) => voters::offer(image, *node, records),
+        Operation::Maintenance(node, on) => {
+            check_known(controller, image, *node)?;
+            maintenance(image, *node, *on, records);
+        }
+        Operation::Drain(node) => {
+            return drain(controller, image, planner(), *node, false, records);
+        }
+        Operation::RemoveNode(node) if is_already_removed(image, *node) => {}
+        Operation::RemoveNode(node) => {
+            return drain(controller, image, planner(), *node, true, records);
+        }
+        Operation::Undrain(node) => {
+            check_known(controller, image, *node)?;
+            return Ok(moves::undrain(image, *node, records));
+        }
+        Operation::ContinueDrains => {
+            let mut planner = planner();
+            planner.evacuate(&image.draining_nodes().collect::<Vec<_>>(), true);
+            return Ok(queue(planner, MoveCause::Drain, records));
+        }
+        Operation::SetReplicationFactor(topics) => {
+            return set_replication_factor(image, planner(), topics, records);
+        }
+        Operation::Reassign(partitions) => return reassign(image, planner(), partitions, records),
+        Operation::Rebalance { dead } => {
+            check_idle(image)?;
+            let mut planner = planner();
+            let dead = dead.iter().copied().filter(|node| !image.is_active(*node));
+            planner.evacuate(&dead.collect::<Vec<_>>(), false);
+            planner.rebalance();
+            let (plan, queued) = planner.finish(MoveCause::Rebalance);
+            let moving: BTreeSet<_> = queued.iter().filter_map(partition_of).collect();
+            // A partition that moves gets its preferred leader when the move is complete.
+            elections::balance(image, records);
+            records.retain(|record| partition_of(record).is_none_or(|id| !moving.contains(&id)));
+            records.extend(queued);
+            return Ok(plan);
+        }
+        Operation::CancelMoves(topics) => return moves::cancel(image, topics, records),
+    }
+    Ok(Plan::default())
+}
+
+fn partition_of(record: &MetadataRecord) -> Option<(chronik_types::TopicId, PartitionId)> {
+    match record {
+        MetadataRecord::MovePlanned {
+            topic, partition, ..
+        }
+        | MetadataRecord::PartitionChanged {
+            topic, partition, ..
+        } => Some((*topic, *partition)),
+        _ => None,
+    }
+}
+
+fn queue(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<MetadataRecord>) -> Plan {
+    let (plan, queued) = planner.finish(cause);
+    records.extend(queued);
+    plan
+}
+
+/// Queues the plan's moves, or refuses the plan if a partition cannot be placed.
+fn queue_whole(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<MetadataRecord>) -> Plan {
+    let mut plan = queue(planner, cause, records);
+    if let Some(Unplaced {
+        topic,
+        partition,
+        reason,
+    }) = plan.unplaced.first()
+    {
+        let more = match plan.unplaced.len() {
+            1 => String::new(),
+            count => format!(
+                " In all, {count} partitions of {} cannot be placed.",
+                names(plan.unplaced.iter().map(|unplaced| unplaced.topic.as_str()))
+            ),
+        };
+        plan.refusal = Some(ApiError::new(
+            ErrorCode::InvalidReplicaAssignment,
+            format!("Cannot place {topic}-{partition}: {reason}.{more}"),
+        ));
+    }
+    plan
+}
+
+fn names<'a>(topics: impl Iterator<Item = &'a str>) -> String {
+    let topics: BTreeSet<_> = topics.collect();
+    let first: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
+    match topics.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+pub(super) fn refuse<T>(message: String) -> ItemResult<T> {
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+pub(super) fn check_known(
+    controller: &Controller,
+    image: &MetadataImage,
+    node: NodeId,
+) -> ItemResult<()> {
+    let is_known = image.broker(node).is_some()
+        || controller.voters.contains(&node)
+        || image.replica_count(node) > 0;
+    if is_known {
+        return Ok(());
+    }
+    let known: Vec<_> = image.brokers().map(|b| b.node.to_string()).collect();
+    Err(ApiError::new(
+        ErrorCode::BrokerIdNotRegistered,
+        format!(
+            "Node {node} is not part of the cluster, whose nodes are {}.",
+            known.join(", ")
+        ),
+    ))
+}
+
+fn is_already_removed(image: &MetadataImage, node: NodeId) -> bool {
+    matches!(image.node_intent(node).drain, Drain::Removed(_))
+}
+
+pub(super) fn set_intent(
+    image: &MetadataImage,
+    node: NodeId,
+    intent: NodeIntent,
+    records: &mut Vec<MetadataRecord>,
+) {
+    if image.node_intent(node) != intent {
+        records.push(MetadataRecord::NodeIntentChanged { node, intent });
+    }
+}
+
+fn busy<T>(what: &str) -> ItemResult<T> {
+    Err(ApiError::new(
+        ErrorCode::ReassignmentInProgress,
+        format!(
+            "Another operation is in progress: {what}. Wait for it with `chronik cluster moves \
+             --wait`, or cancel it with `chronik cluster moves --cancel`."
+        ),
+    ))
+}
+
+/// Refuses while any partition is moving.
+fn check_idle(image: &MetadataImage) -> ItemResult<()> {
+    if let Some(node) = image
+        .draining_nodes()
+        .find(|n| moves::is_leaving(image, *n))
+    {
+        return busy(&format!("node {node} is draining"));
+    }
+    for topic in image.topics() {
+        for (id, state) in topic.partitions() {
+            check_settled(image, topic, id, state)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_settled(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    id: PartitionId,
+    state: &PartitionRegistration,
+) -> ItemResult<()> {
+    let cause = match image.planned_move(topic.id, id) {
+        Some(planned) => planned.cause.name(),
+        None if state.reassignment.is_some() => moves::KAFKA_REASSIGNMENT,
+        None => return Ok(()),
+    };
+    busy(&format!("{}-{id} is moving ({cause})", topic.name))
+}
+
+pub(super) fn topic_named<'a>(image: &'a MetadataImage, name: &str) -> ItemResult<&'a TopicImage> {
+    image.topic(name).ok_or_else(|| {
+        let name: String = name.chars().take(249).collect();
+        ApiError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("Topic {name} does not exist."),
+        )
+    })
+}
+
+pub(super) fn partition_in(
+    topic: &TopicImage,
+    id: PartitionId,
+) -> ItemResult<&PartitionRegistration> {
+    topic.partition(id).ok_or_else(|| {
+        let (name, count) = (&topic.name, topic.partition_count());
+        ApiError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("Topic {name} has no partition {id}; it has {count}, numbered from 0."),
+        )
+    })
+}
+
+/// Moves leaderships away from a node, or gives it back those whose preferred leader it is.
+fn maintenance(image: &MetadataImage, node: NodeId, on: bool, records: &mut Vec<MetadataRecord>) {
+    let intent = NodeIntent {
+        maintenance: on,
+        ..image.node_intent(node)
+    };
+    set_intent(image, node, intent, records);
+    let is_active = |node| image.is_active(node);
+    for topic in image.topics() {
+        let mut rules = election(image, &topic.name, &is_active, None);
+        rules.maintenance.retain(|other| *other != node);
+        rules.maintenance.extend(on.then_some(node));
+        for (partition, state) in topic.partitions() {
+            if !state.isr.contains(&node) {
+                continue;
+            }
+            let returns = !on && state.preferred_leader() == Some(node);
+            let preferred = returns.then(|| rules.prefer(state)).flatten();
+            let changed = preferred.or_else(|| rules.change(state, &state.isr));
+            records.extend(
+                changed.map(|registration| MetadataRecord::PartitionChanged {
+                    topic: topic.id,
+                    partition,
+                    registration,
+                }),
+            );
+        }
+    }
+}
+
+fn drain(
+    controller: &Controller,
+    image: &MetadataImage,
+    mut planner: Planner<'_>,
+    node: NodeId,
+    remove: bool,
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    check_known(controller, image, node)?;
+    let intent = image.node_intent(node);
+    // Other moves may be waiting for a node that is down, so such a node need not wait for them.
+    if intent.takes_replicas() && image.is_active(node) {
+        check_idle(image)?;
+    }
+    let mut leaving: Vec<_> = image.draining_nodes().filter(|n| *n != node).collect();
+    leaving.push(node);
+    let remaining = image.brokers().filter(|b| !leaving.contains(&b.node));
+    let remaining = remaining.count();
+    if remaining == 0 {
+        return refuse(format!("Node {node} is the last node that takes replicas."));
+    }
+    if remove {
+        voters::check_quorum_without(controller, image, node)?;
+    }
+    planner.evacuate(&leaving, true);
+    let drain = match remove || intent.drain == Drain::Removing {
+        true => Drain::Removing,
+        false => Drain::Draining,
+    };
+    set_intent(image, node, NodeIntent { drain, ..intent }, records);
+    let mut plan = queue_whole(planner, MoveCause::Drain, records);
+    let too_wide = image.topics().filter(|topic| {
+        let mut partitions = topic.partitions();
+        !topic.name.is_internal()
+            && partitions
+                .any(|(id, state)| image.final_replicas(topic.id, id, state).len() > remaining)
+    });
+    let too_wide = names(too_wide.map(|topic| topic.name.as_str()));
+    if !too_wide.is_empty() && plan.refusal.is_some() {
+        plan.refusal = Some(ApiError::new(
+            ErrorCode::InvalidReplicationFactor,
+            format!(
+                "Without node {node}, {remaining} node(s) would remain, and these topics have more \
+                 replicas: {too_wide}. Add a node, or lower their replication factor with \
+                 `chronik topic alter TOPIC --replication-factor {remaining}`."
+            ),
+        ));
+    }
+    Ok(plan)
+}
+
+fn set_replication_factor(
+    image: &MetadataImage,
+    mut planner: Planner<'_>,
+    topics: &[(String, i16)],
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    let invalid = |message| Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
+    let takes_replicas = |node| image.node_intent(node).takes_replicas();
+    let nodes = image.brokers().filter(|b| takes_replicas(b.node)).count();
+    for (name, wanted) in topics {
+        let topic = topic_named(image, name)?;
+        if topic.name.is_internal() {
+            return invalid(format!(
+                "{name} is an internal topic: its replication factor follows the size of the \
+                 cluster, up to offsets.topic.replication.factor."
+            ));
+        }
+        let factor = usize::try_from(*wanted).unwrap_or(0);
+        if !(1..=nodes).contains(&factor) {
+            return invalid(format!(
+                "Replication factor {wanted} is not possible: it must be at least 1, and {nodes} \
+                 node(s) can take replicas."
+            ));
+        }
+        for (id, state) in topic.partitions() {
+            if image.final_replicas(topic.id, id, state).len() != factor {
+                check_settled(image, topic, id, state)?;
+            }
+        }
+        planner.set_replication_factor(topic, factor);
+    }
+    Ok(queue_whole(planner, MoveCause::ReplicationFactor, records))
+}
+
+fn reassign(
+    image: &MetadataImage,
+    mut planner: Planner<'_>,
+    partitions: &[(String, PartitionId, Vec<NodeId>)],
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    let mut named = BTreeSet::new();
+    for (name, id, replicas) in partitions {
+        let topic = topic_named(image, name)?;
+        let state = partition_in(topic, *id)?;
+        if !named.insert((topic.id, *id)) {
+            return refuse(format!("Partition {name}-{id} is named more than once."));
+        }
+        check_replicas(image, replicas)?;
+        if image.final_replicas(topic.id, *id, state) != replicas {
+            check_settled(image, topic, *id, state)?;
+        }
+        planner.reassign(topic, *id, replicas);
+    }
+    Ok(queue_whole(planner, MoveCause::Reassign, records))
+}

@@ -1,0 +1,366 @@
+//! Chooses the replicas of existing partitions: for drains, replication factor changes and
+//! rebalances.
+//!
+//! The planner works on a copy of the assignment as it will be once all moves in progress are complete,
+//! and counts replicas, leaders and bytes per node as it changes that copy. Space that a move frees is
+//! not counted for other moves, because moves run in any order.
+
+mod rebalance;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use chronik_types::{NodeId, PartitionId};
+
+use crate::image::{MetadataImage, TopicImage};
+use crate::intent::{MoveCause, PlannedMove};
+use crate::operation::{Disk, Load, Move, NodeChange, Plan, Unplaced, Usage};
+use crate::record::{MetadataRecord, PartitionRegistration};
+
+/// A partition's position in [`Planner::partitions`].
+type Index = usize;
+
+pub(crate) struct Planner<'a> {
+    image: &'a MetadataImage,
+    replicas_per_node_max: usize,
+    nodes: BTreeMap<NodeId, Node<'a>>,
+    /// Each topic by name, with the positions of its partitions.
+    topics: Vec<(&'a TopicImage, Range<Index>)>,
+    partitions: Vec<Partition<'a>>,
+    unplaced: Vec<Unplaced>,
+}
+
+#[derive(Default)]
+struct Node<'a> {
+    rack: Option<&'a str>,
+    /// Whether it is active and not draining, so that it may get replicas.
+    is_target: bool,
+    is_disk_full: bool,
+    disk: Option<Disk>,
+    before: Load,
+    load: Load,
+    /// Bytes of the replicas that it gets and does not have yet.
+    incoming: u64,
+    /// Its replicas by topic position, each by size.
+    held: BTreeMap<usize, BTreeSet<(u64, Index)>>,
+}
+
+struct Partition<'a> {
+    /// A position in [`Planner::topics`].
+    topic: usize,
+    id: PartitionId,
+    state: &'a PartitionRegistration,
+    bytes: u64,
+    /// The replicas that it would end with if this plan were not made.
+    initial: &'a [NodeId],
+    replicas: Vec<NodeId>,
+}
+
+impl Node<'_> {
+    fn count(&self, topic: usize) -> usize {
+        self.held.get(&topic).map_or(0, BTreeSet::len)
+    }
+}
+
+impl<'a> Planner<'a> {
+    pub(crate) fn new(
+        image: &'a MetadataImage,
+        usage: &Usage,
+        replicas_per_node_max: usize,
+    ) -> Self {
+        let nodes = image.brokers().map(|broker| {
+            let node = Node {
+                rack: broker.rack.as_deref(),
+                is_target: broker.is_active() && image.node_intent(broker.node).takes_replicas(),
+                is_disk_full: broker.disk_full,
+                disk: usage.disks.get(&broker.node).copied(),
+                ..Node::default()
+            };
+            (broker.node, node)
+        });
+        let mut planner = Self {
+            image,
+            replicas_per_node_max,
+            nodes: nodes.collect(),
+            topics: Vec::new(),
+            partitions: Vec::new(),
+            unplaced: Vec::new(),
+        };
+        for (position, topic) in image.topics().enumerate() {
+            let first = planner.partitions.len();
+            for (id, state) in topic.partitions() {
+                let bytes = usage.sizes.get(&(topic.id, id)).copied().unwrap_or(0);
+                for (rank, node) in state.former_replicas().into_iter().enumerate() {
+                    let before = &mut planner.nodes.entry(node).or_default().before;
+                    before.replicas += 1;
+                    before.leaders += u32::from(rank == 0);
+                    before.bytes = before.bytes.saturating_add(bytes);
+                }
+                let initial = image.final_replicas(topic.id, id, state);
+                planner.partitions.push(Partition {
+                    topic: position,
+                    id,
+                    state,
+                    bytes,
+                    initial,
+                    replicas: Vec::new(),
+                });
+                planner.assign(planner.partitions.len() - 1, initial.to_vec());
+            }
+            planner
+                .topics
+                .push((topic, first..planner.partitions.len()));
+        }
+        planner
+    }
+
+    /// Gives a partition these replicas, and keeps all counts current.
+    fn assign(&mut self, index: Index, replicas: Vec<NodeId>) {
+        let partition = &mut self.partitions[index];
+        let (bytes, state) = (partition.bytes, partition.state);
+        let to_copy = |node| match state.replicas.contains(node) && !state.adding.contains(node) {
+            true => 0,
+            false => bytes,
+        };
+        for (rank, id) in partition.replicas.iter().enumerate() {
+            let node = self.nodes.entry(*id).or_default();
+            node.load.replicas -= 1;
+            node.load.leaders -= u32::from(rank == 0);
+            node.load.bytes = node.load.bytes.saturating_sub(bytes);
+            node.incoming = node.incoming.saturating_sub(to_copy(id));
+            let held = node.held.entry(partition.topic).or_default();
+            held.remove(&(bytes, index));
+        }
+        for (rank, id) in replicas.iter().enumerate() {
+            let node = self.nodes.entry(*id).or_default();
+            node.load.replicas += 1;
+            node.load.leaders += u32::from(rank == 0);
+            node.load.bytes = node.load.bytes.saturating_add(bytes);
+            node.incoming = node.incoming.saturating_add(to_copy(id));
+            let held = node.held.entry(partition.topic).or_default();
+            held.insert((bytes, index));
+        }
+        partition.replicas = replicas;
+    }
+
+    /// Puts `to` in the place of `from` among a partition's replicas.
+    fn replace(&mut self, index: Index, from: NodeId, to: NodeId) {
+        let replicas = self.partitions[index].replicas.iter();
+        let replicas = replicas.map(|node| if *node == from { to } else { *node });
+        self.assign(index, replicas.collect());
+    }
+
+    fn remove(&mut self, index: Index, node: NodeId) {
+        let mut replicas = self.partitions[index].replicas.clone();
+        replicas.retain(|replica| *replica != node);
+        self.assign(index, replicas);
+    }
+
+    fn give_up(&mut self, index: Index, reason: String) {
+        let partition = &self.partitions[index];
+        self.unplaced.push(Unplaced {
+            topic: self.topics[partition.topic].0.name.to_string(),
+            partition: partition.id,
+            reason,
+        });
+    }
+
+    fn partitions_of(&self, topic: &TopicImage) -> Range<Index> {
+        let position = self
+            .topics
+            .binary_search_by(|(t, _)| t.name.cmp(&topic.name));
+        position.map_or(0..0, |position| self.topics[position].1.clone())
+    }
+
+    fn targets(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|(id, node)| node.is_target.then_some(*id))
+    }
+
+    /// Why a node has no room for a partition.
+    fn lack_of_room(&self, index: Index, id: NodeId) -> Option<&'static str> {
+        let node = &self.nodes[&id];
+        let needed = node.incoming.saturating_add(self.partitions[index].bytes);
+        if node.is_disk_full || node.disk.is_some_and(|disk| needed > disk.usable) {
+            return Some("not enough free disk space");
+        }
+        (node.load.replicas as usize >= self.replicas_per_node_max)
+            .then_some("as many replicas as chronik.partitions.per.node.max allows")
+    }
+
+    /// How many of a partition's replicas, apart from `except`, are in the rack of `node`.
+    fn in_rack_of(&self, index: Index, node: NodeId, except: Option<NodeId>) -> usize {
+        let Some(rack) = self.nodes[&node].rack else {
+            return 0;
+        };
+        let replicas = self.partitions[index].replicas.iter();
+        replicas
+            .filter(|replica| Some(**replica) != except && self.nodes[*replica].rack == Some(rack))
+            .count()
+    }
+
+    /// The best node for a new replica: in the rack with the fewest replicas of the partition, then
+    /// with the fewest replicas of the topic, then with the fewest of all.
+    fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
+        let partition = &self.partitions[index];
+        if partition.state.leader.is_none() {
+            return Err(OFFLINE.to_owned());
+        }
+        let free = || self.targets().filter(|n| !partition.replicas.contains(n));
+        let best = free()
+            .filter(|node| self.lack_of_room(index, *node).is_none())
+            .min_by_key(|id| {
+                let node = &self.nodes[id];
+                let in_rack = self.in_rack_of(index, *id, replacing);
+                let load = (node.load.replicas, node.load.bytes);
+                (in_rack, node.count(partition.topic), load)
+            });
+        best.ok_or_else(|| {
+            let lacks = free().filter_map(|node| {
+                let lack = self.lack_of_room(index, node)?;
+                Some(format!("node {node} has {lack}"))
+            });
+            let lacks: Vec<_> = lacks.collect();
+            match lacks.is_empty() {
+                true => "every other node already has a replica, is down or is draining".to_owned(),
+                false => lacks.join(", "),
+            }
+        })
+    }
+
+    /// Moves every replica off these nodes. With `may_shrink`, an internal topic loses the replica
+    /// if no node can take it.
+    pub(crate) fn evacuate(&mut self, leaving: &[NodeId], may_shrink: bool) {
+        for id in leaving {
+            if let Some(node) = self.nodes.get_mut(id) {
+                node.is_target = false;
+            }
+        }
+        for id in leaving {
+            let held = self.nodes.get(id).into_iter().flat_map(|n| n.held.values());
+            let mut held: Vec<_> = held.flatten().copied().collect();
+            // The largest are the hardest to place.
+            held.sort_unstable_by_key(|(bytes, index)| (std::cmp::Reverse(*bytes), *index));
+            for (_, index) in held {
+                let partition = &self.partitions[index];
+                let is_internal = self.topics[partition.topic].0.name.is_internal();
+                let has_another = partition.replicas.iter().any(|n| !leaving.contains(n));
+                let can_shrink = is_internal && has_another && partition.state.leader.is_some();
+                match self.pick(index, Some(*id)) {
+                    Ok(to) => self.replace(index, *id, to),
+                    Err(_) if may_shrink && can_shrink => self.remove(index, *id),
+                    Err(reason) => self.give_up(index, reason),
+                }
+            }
+        }
+    }
+
+    /// Gives every partition of a topic `factor` replicas.
+    pub(crate) fn set_replication_factor(&mut self, topic: &TopicImage, factor: usize) {
+        for index in self.partitions_of(topic) {
+            while self.partitions[index].replicas.len() != factor {
+                if let Err(reason) = self.step_towards(index, factor) {
+                    self.give_up(index, reason);
+                    break;
+                }
+            }
+        }
+    }
+
+    fn step_towards(&mut self, index: Index, factor: usize) -> Result<(), String> {
+        let partition = &self.partitions[index];
+        if partition.replicas.len() < factor {
+            let mut replicas = partition.replicas.clone();
+            replicas.push(self.pick(index, None)?);
+            self.assign(index, replicas);
+            return Ok(());
+        }
+        // Without a leader, the replica to drop may be the only one that has all records.
+        let leader = partition.state.leader.ok_or(OFFLINE)?;
+        let dropped = partition.replicas.iter().copied().max_by_key(|id| {
+            let node = &self.nodes[id];
+            let is_weak = (!partition.state.isr.contains(id), !node.is_target);
+            let in_rack = self.in_rack_of(index, *id, Some(*id));
+            let load = (node.count(partition.topic), node.load.replicas);
+            (is_weak, in_rack, *id != leader, load)
+        });
+        self.remove(index, dropped.ok_or(OFFLINE)?);
+        Ok(())
+    }
+
+    /// Gives a partition the replicas that an operator named, if the new ones can take it.
+    pub(crate) fn reassign(&mut self, topic: &TopicImage, id: PartitionId, replicas: &[NodeId]) {
+        let offset = usize::try_from(id.get()).unwrap_or(usize::MAX);
+        let Some(index) = self.partitions_of(topic).nth(offset) else {
+            return;
+        };
+        let partition = &self.partitions[index];
+        if partition.replicas == replicas {
+            return;
+        }
+        let mut new = replicas.iter().filter(|n| !partition.replicas.contains(n));
+        let obstacle = new.find_map(|node| {
+            if !self.image.node_intent(*node).takes_replicas() {
+                Some(format!("node {node} is draining"))
+            } else if !self.image.is_active(*node) {
+                Some(format!("node {node} is down"))
+            } else {
+                let lack = self.lack_of_room(index, *node)?;
+                Some(format!("node {node} has {lack}"))
+            }
+        });
+        let offline = || partition.state.leader.is_none().then(|| OFFLINE.to_owned());
+        match obstacle.or_else(offline) {
+            Some(reason) => self.give_up(index, reason),
+            None => self.assign(index, replicas.to_vec()),
+        }
+    }
+
+    /// The plan, and the records that queue its moves.
+    pub(crate) fn finish(self, cause: MoveCause) -> (Plan, Vec<MetadataRecord>) {
+        let (mut moves, mut records) = (Vec::new(), Vec::new());
+        for partition in self.partitions {
+            if partition.replicas == partition.initial {
+                continue;
+            }
+            let topic = self.topics[partition.topic].0;
+            let from = partition.state.former_replicas();
+            let new = partition.replicas.iter().filter(|n| !from.contains(n));
+            moves.push(Move {
+                topic: topic.name.to_string(),
+                partition: partition.id,
+                bytes: partition.bytes.saturating_mul(new.count() as u64),
+                from,
+                to: partition.replicas.clone(),
+            });
+            records.push(MetadataRecord::MovePlanned {
+                topic: topic.id,
+                partition: partition.id,
+                planned: Some(PlannedMove {
+                    target: partition.replicas,
+                    cause,
+                }),
+            });
+        }
+        let nodes = self.nodes.into_iter().map(|(id, node)| NodeChange {
+            node: id,
+            before: node.before,
+            after: node.load,
+            disk_after: node.disk.map(|disk| Disk {
+                usable: (disk.usable.saturating_add(node.before.bytes))
+                    .saturating_sub(node.load.bytes),
+                ..disk
+            }),
+        });
+        let plan = Plan {
+            refusal: None,
+            moves,
+            nodes: nodes.collect(),
+            unplaced: self.unplaced,
+        };
+        (plan, records)
+    }
+}
+
+const OFFLINE: &str =
+    "the partition has no leader; start a node that has it, or elect an unclean leader";

@@ -1,0 +1,100 @@
+//! Answers about operations that need no decision: whether a node may be stopped, whether it has caught
+//! up, and why a move does not proceed.
+
+use std::collections::BTreeSet;
+
+use chronik_types::{NodeId, PartitionId};
+
+use crate::image::{MetadataImage, TopicImage};
+use crate::record::PartitionRegistration;
+
+/// The most partitions that one reason names.
+const NAMED_MAX: usize = 5;
+
+impl MetadataImage {
+    /// Why stopping `node` now would do harm; empty if it would not. `is_up` says whether another node
+    /// answers, which the metadata learns only after a session timeout.
+    pub fn restart_blockers(
+        &self,
+        node: NodeId,
+        voters: &BTreeSet<NodeId>,
+        is_up: &dyn Fn(NodeId) -> bool,
+    ) -> Vec<String> {
+        let stays = |other: &&NodeId| **other != node && is_up(**other);
+        let mut blockers = Vec::new();
+        let (running, majority) = (voters.iter().filter(stays).count(), voters.len() / 2 + 1);
+        if voters.contains(&node) && running < majority {
+            blockers.push(format!(
+                "the metadata quorum needs {majority} of its {} voter(s), and {running} would be running",
+                voters.len()
+            ));
+        }
+        let (mut count, mut named) = (0, Vec::new());
+        for topic in self.topics() {
+            for (id, state) in topic.partitions() {
+                if state.isr.contains(&node)
+                    && state.isr.iter().filter(stays).count() < self.min_isr(&topic.name, state)
+                {
+                    count += 1;
+                    named.extend((count <= NAMED_MAX).then(|| format!("{}-{id}", topic.name)));
+                }
+            }
+        }
+        if count > 0 {
+            let more = if count > NAMED_MAX { ", ..." } else { "" };
+            blockers.push(format!(
+                "{count} partition(s) would be below min.insync.replicas: {}{more}",
+                named.join(", ")
+            ));
+        }
+        blockers
+    }
+
+    /// How many replicas of a node are out of sync with a leader. Replicas that are being added do
+    /// not count.
+    #[must_use]
+    pub fn out_of_sync_replicas(&self, node: NodeId) -> usize {
+        let states = self.topics().flat_map(TopicImage::partitions);
+        let lags = |state: &PartitionRegistration| {
+            state.replicas.contains(&node)
+                && state.leader.is_some()
+                && !state.isr.contains(&node)
+                && !state.adding.contains(&node)
+        };
+        states.filter(|(_, state)| lags(state)).count()
+    }
+
+    /// Why a partition's move cannot complete as things are; `None` if it only takes time.
+    #[must_use]
+    pub fn move_stall(
+        &self,
+        topic: &TopicImage,
+        id: PartitionId,
+        state: &PartitionRegistration,
+    ) -> Option<String> {
+        if state.leader.is_none() {
+            return Some("the partition has no leader".to_owned());
+        }
+        let (former, target) = (
+            state.former_replicas(),
+            self.final_replicas(topic.id, id, state),
+        );
+        let awaited = target.iter().filter(|node| !state.isr.contains(node));
+        // A replica that stays matters only once all new ones are in sync.
+        let (new, staying): (Vec<_>, Vec<_>) = awaited.partition(|node| !former.contains(node));
+        let awaited = match (new.is_empty(), state.reassignment.is_some()) {
+            (false, _) => new,
+            (true, true) => staying,
+            (true, false) => Vec::new(),
+        };
+        awaited
+            .into_iter()
+            .find_map(|node: &NodeId| match self.broker(*node) {
+                Some(broker) if broker.is_active() && !broker.disk_full => None,
+                Some(broker) if broker.is_active() => {
+                    Some(format!("the disk of node {node} is full"))
+                }
+                Some(_) | None => Some(format!("node {node} is down; start it, or remove it")),
+            })
+    }
+}
