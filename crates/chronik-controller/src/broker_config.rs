@@ -8,7 +8,7 @@
 //! (`dynamic`), at the node's start (`start`), or the word of the reason why there is none. Defaults
 //! are Kafka's, but where `docs/compatibility.md` says otherwise. Of what only Kafka's pluggable parts
 //! read there is a list of names, with the reason why they do nothing here.
-//! Absent: values; and the settings of Chronik alone, which are the server's.
+//! Absent: values; and the settings of Chronik alone, which are the server's, unless they change live.
 
 use std::sync::LazyLock;
 
@@ -105,6 +105,12 @@ pub fn broker_config(name: &str) -> Option<&'static BrokerConfig> {
         .binary_search_by(|row| row.name.cmp(name))
         .ok()
         .map(|at| &BROKER_CONFIGS[at])
+}
+
+/// Whether Kafka lists a configuration only while it is set: those that no broker's file can have.
+#[must_use]
+pub fn is_listed_only_when_set(name: &str) -> bool {
+    name.ends_with(".replication.throttled.rate")
 }
 
 /// The row that judges a name, also below the prefix of a listener: `listener.name.NAME.` and a

@@ -270,10 +270,7 @@ const REASONS: &[(&str, &str)] = &[
         "quorum",
         "the metadata quorum uses built-in limits, and timeouts derived from chronik.quorum.round.trip.max.ms",
     ),
-    (
-        "quotas",
-        "quotas and replication throttles are not supported yet",
-    ),
+    ("quotas", "quotas are not supported yet"),
     ("sasl", "SASL is not supported yet"),
     ("share", "share groups are not supported yet"),
     ("shutdown", "controlled shutdown is always enabled"),
@@ -285,6 +282,10 @@ const REASONS: &[(&str, &str)] = &[
     (
         "threads",
         "all work shares one thread pool with a thread per CPU core",
+    ),
+    (
+        "throttle",
+        "replication throttles pace the traffic continuously, without sample windows",
     ),
     ("tiering", "tiered storage is not supported"),
     ("tls", "TLS is not supported yet"),

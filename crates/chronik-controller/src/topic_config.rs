@@ -151,8 +151,6 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("compression.lz4.level", "lz4"),
     ("file.delete.delay.ms", "deletion"),
     ("flush.ms", "durability"),
-    ("follower.replication.throttled.replicas", "quotas"),
-    ("leader.replication.throttled.replicas", "quotas"),
     ("local.retention.bytes", "tiering"),
     ("local.retention.ms", "tiering"),
     ("preallocate", "journal"),

@@ -10,6 +10,7 @@ pub mod fs;
 mod machine;
 pub mod net;
 pub mod panic;
+mod process;
 pub mod sync;
 pub mod task;
 mod waits;
@@ -19,4 +20,5 @@ pub use machine::{
     host_name, is_device_error, is_out_of_space, is_too_many_open_files, memory_bytes,
     open_files_max, processors, too_many_open_files,
 };
+pub use process::ProcessUsage;
 pub use waits::{Wait, WaitCause, Waits};

@@ -9,12 +9,13 @@
 //! - `append`: leaders' and followers' batches. - `read`: ranges. - `time`: by timestamp.
 //! - `change`: truncate, reset, log start, class, delete. - `checkpoint`: syncing and covering.
 //! - `recover`: from the files and the journal. - `retention`: what may go. - `compact`: the last
-//!   record of each key stays.
+//!   record of each key stays. - `flush`: a sync on request.
 
 mod append;
 mod change;
 mod checkpoint;
 mod compact;
+mod flush;
 mod read;
 mod recover;
 mod retention;

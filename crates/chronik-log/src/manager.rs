@@ -43,6 +43,7 @@ use crate::stats::LogStats;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use cleaner::Pace;
 pub(crate) use descriptors::Descriptors;
+pub(crate) use housekeeper::checkpoint_requested;
 
 /// Told after each window of the journal.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {

@@ -63,6 +63,8 @@ pub(crate) struct Shared {
     renaming: Mutex<BTreeMap<String, Renaming>>,
     /// Held during a checkpoint: one at a time.
     pub(crate) checkpointing: tokio::sync::Mutex<()>,
+    /// Logs that wait in [`PartitionLog::flush_to_disk`].
+    pub(crate) flush_requests: Mutex<Vec<Arc<PartitionLog>>>,
     since_checkpoint: AtomicU64,
     taken: AtomicU64,
     roll_sync: AtomicBool,
@@ -99,6 +101,7 @@ impl Shared {
             deletions: Mutex::default(),
             renaming: Mutex::default(),
             checkpointing: tokio::sync::Mutex::default(),
+            flush_requests: Mutex::default(),
             since_checkpoint: AtomicU64::new(0),
             taken: AtomicU64::new(0),
             roll_sync: AtomicBool::new(false),

@@ -69,7 +69,8 @@ pub struct FollowerFetch {
     pub broker_epoch: BrokerEpoch,
     /// Exclusive end of its log.
     pub fetch_offset: Offset,
-    /// Exclusive end of what is synced there, if it said so.
+    /// Exclusive end of what is synced there, if it said so. In `quorum-memory` it says so only while
+    /// it has a backlog to sync ([`crate::BacklogSync`]), and then says zero.
     pub durable_offset: Option<Offset>,
     /// Where its log starts.
     pub log_start: Offset,
@@ -193,6 +194,12 @@ impl Leader {
     /// the ELR (I6).
     pub fn counts_on(&self, node: NodeId) -> bool {
         self.may_be_in_sync(node) || self.elr.contains(&node)
+    }
+
+    /// Whether the high watermark waits for `node`: it is in the maximal ISR, or about to join.
+    pub fn waits_for(&self, node: NodeId) -> bool {
+        let is_awaited = |f: &Replica| f.node == node && f.is_awaited;
+        self.may_be_in_sync(node) || self.followers.iter().any(is_awaited)
     }
 
     /// Exclusive end of what is durable on this node.

@@ -30,11 +30,13 @@
 //! watermark).
 
 mod acks;
+mod backlog_sync;
 mod follower;
 mod leader;
 mod registration;
 
 pub use acks::{Acks, AppendRefused, MinIsr};
+pub use backlog_sync::{BacklogSync, Replicated};
 pub use follower::{
     Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };

@@ -32,6 +32,7 @@ use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
+use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
 use crate::telemetry::health::{Health, Stage};
@@ -302,6 +303,13 @@ impl Broker {
         let leader = self.controller.current_leader();
         let leader = leader.filter(|node| image.is_active(*node));
         leader.or_else(|| image.brokers().find(|b| b.is_active()).map(|b| b.node))
+    }
+
+    /// This node's `chronik.moves.bytes.per.second`: never 0, and `u64::MAX` if it is unlimited.
+    pub(crate) fn move_rate(&self) -> u64 {
+        let (image, config) = (&*self.image(), &*self.config);
+        let rates = BrokerSettings { image, config }.replication_rates();
+        rates.moves.unwrap_or(u64::MAX)
     }
 
     /// The data directory for people.

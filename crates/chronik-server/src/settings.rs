@@ -563,6 +563,12 @@ pub const SETTINGS: &[Setting] = &[
         "Time without catching up after which a follower is removed from the ISR, in milliseconds.",
     ),
     plain(
+        "chronik.moves.bytes.per.second",
+        "52428800",
+        Kind::Int(0, i64::MAX),
+        "Throttle for the replicas that Chronik's own moves add (drain, rebalance, reassign), in bytes per second that each node sends and that each node receives; 0 is unlimited.",
+    ),
+    plain(
         "replica.high.watermark.checkpoint.interval.ms",
         "5000",
         Kind::Int(1, i64::MAX),

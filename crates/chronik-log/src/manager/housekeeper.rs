@@ -154,6 +154,24 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
     Ok(())
 }
 
+/// Syncs the logs that have requested it, and waits until the journal says so.
+pub(crate) async fn checkpoint_requested(shared: &Arc<Shared>) -> Result<(), FileError> {
+    let _alone = shared.checkpointing.lock().await;
+    let mut requested = std::mem::take(&mut *shared.flush_requests.lock());
+    // A second checkpoint of a log in the same part would rename its epoch file twice.
+    requested.sort_by_key(|log| log.id());
+    requested.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    let mut waits = Vec::new();
+    for logs in in_parts(shared, &requested) {
+        waits.extend(checkpoint_some(shared, logs, true).await?);
+    }
+    for wait in waits {
+        // A dropped sender means that the journal has ended, and with it the process.
+        let _ = wait.await;
+    }
+    Ok(())
+}
+
 /// Syncs some logs; what is to be waited for until the journal says so.
 async fn checkpoint_some(
     shared: &Arc<Shared>,

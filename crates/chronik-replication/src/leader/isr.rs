@@ -53,10 +53,12 @@ impl Leader {
     /// [`Self::next_check`], and when a broker that holds a replica was registered, fenced or
     /// unfenced.
     pub fn check(&mut self, now: Instant, brokers: Brokers<'_>) -> LeaderEffects {
+        let durability = self.settings.durability;
         let awaited = |f: &Replica| {
             f.broker_epoch.is_some()
                 && f.broker_epoch == brokers(f.node)
                 && f.is_within(JOIN_WAIT, now)
+                && !f.is_syncing_backlog(durability)
         };
         for at in 0..self.followers.len() {
             let follower = &self.followers[at];
@@ -193,6 +195,7 @@ impl Leader {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)
             && follower.is_comparable
+            && !follower.is_syncing_backlog(self.settings.durability)
             && follower.broker_epoch.is_some()
             && follower.broker_epoch == brokers(follower.node)
     }

@@ -73,6 +73,13 @@ impl Replica {
         }
     }
 
+    /// Whether it has yet to sync the backlog that it replicated ([`crate::BacklogSync`]).
+    pub(super) fn is_syncing_backlog(&self, durability: Durability) -> bool {
+        durability == Durability::QuorumMemory
+            && self.durable_offset == Some(Offset::ZERO)
+            && !self.is_empty()
+    }
+
     /// Whether it has no records. Its log may begin before the leader's then, if that begins inside a
     /// batch: batches are copied whole.
     pub(super) fn is_empty(&self) -> bool {

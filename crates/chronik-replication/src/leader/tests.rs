@@ -104,6 +104,24 @@ fn the_high_watermark_waits_for_the_slowest_in_sync_replica() {
 }
 
 #[test]
+fn in_quorum_memory_a_follower_joins_only_after_it_has_synced_its_backlog() {
+    let mut leader = leader(&[ME], 7, 7, 1);
+    leader.keep_settings(LeaderSettings {
+        durability: Durability::QuorumMemory,
+        ..settings(1)
+    });
+    for (durable_offset, isr) in [(Some(at(0)), vec![]), (None, vec![1, 2])] {
+        let fetch = FollowerFetch {
+            durable_offset,
+            ..fetch(TWO, 7)
+        };
+        let effects = leader.on_fetch(seconds(1), &fetch, at(0), &all).unwrap();
+        assert_eq!(members(&effects), isr);
+        assert_eq!(leader.waits_for(TWO), !isr.is_empty());
+    }
+}
+
+#[test]
 fn what_a_follower_has_not_synced_counts_only_in_quorum_memory() {
     let mut strong = leader(&[ME, TWO], 0, 7, 1);
     let mut weak = strong.clone();

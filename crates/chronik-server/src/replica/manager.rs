@@ -24,9 +24,11 @@ use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImag
 use chronik_io::sync::{RwLock, RwLockWriteGuard};
 use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
 use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
+use tokio::task::coop::consume_budget;
 
 use crate::replica::partition::{Partition, PartitionError};
 use crate::replica::replication::fetcher::Fetchers;
+use crate::replica::replication::throttle::ThrottleLists;
 use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::settings::NodeConfig;
 use crate::telemetry::topic_metrics::Traffic;
@@ -151,6 +153,8 @@ impl ReplicaManager {
 
     /// Carries out what changed. Called in the order of the metadata log.
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        // First, so that no new replica starts at an outdated rate.
+        self.apply_rates(image);
         let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
         // Durably gone before a topic of the same name takes the directory.
@@ -181,9 +185,14 @@ impl ReplicaManager {
         if broker_epoch.is_some() {
             self.give_up_moved(&changed, was_registered).await;
         }
-        for (topic, partition) in changed {
-            self.apply_partition(image, topic, partition, broker_epoch)
-                .await;
+        for of_topic in changed.chunk_by(|(a, _), (b, _)| a.id == b.id) {
+            let lists = ThrottleLists::of(image, of_topic[0].0);
+            for (topic, partition) in of_topic {
+                // A fetcher that this loop wakes may be unable to run until the loop yields.
+                consume_budget().await;
+                self.apply_partition(image, topic, *partition, &lists, broker_epoch)
+                    .await;
+            }
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {

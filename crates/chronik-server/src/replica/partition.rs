@@ -7,10 +7,12 @@
 //! - `leader`: serving followers and changing the ISR.
 //! - `follower`: appending and truncating as the leader says.
 //! - `read`: reads for consumers.
+//! - `catch_up`: throttling and syncing the backlog of a replica that is not in sync.
 //! - `status`: a snapshot for the simulation's checks.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
 
+mod catch_up;
 mod follower;
 mod leader;
 mod read;
@@ -24,7 +26,8 @@ use chronik_controller::PartitionRegistration;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::{AppendError, Appended, PartitionLog};
 use chronik_replication::{
-    Acks, AppendRefused, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings, Registration,
+    Acks, AppendRefused, BacklogSync, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings,
+    Registration,
 };
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
@@ -36,6 +39,7 @@ pub use status::ReplicaStatus;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
+use crate::replica::replication::throttle::ThrottledReplicas;
 use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::settings::topic::ProduceConfig;
 use crate::telemetry::topic_metrics::TopicTraffic;
@@ -185,6 +189,9 @@ struct State {
     followers: Vec<FollowerHandle>,
     /// Where it is copied from.
     source: Option<Arc<Source>>,
+    throttled: ThrottledReplicas,
+    /// Outlives roles, as the unsynced records do.
+    backlog_sync: BacklogSync,
     /// See [`Leadership::since`]; of the past if this node does not lead.
     led_since: LeaderEpoch,
     /// Whether some replica may still have a history that an unclean election has ended; for who leads.
@@ -241,6 +248,8 @@ impl Partition {
                 deletions: Arc::default(),
                 followers: Vec::new(),
                 source: None,
+                throttled: ThrottledReplicas::default(),
+                backlog_sync: BacklogSync::default(),
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
                 checked_at: None,

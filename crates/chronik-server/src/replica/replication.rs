@@ -19,6 +19,7 @@ pub(crate) mod fetcher;
 pub(crate) mod follower_session;
 pub(crate) mod isr_proposals;
 mod recently_fenced;
+pub(crate) mod throttle;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
@@ -34,9 +35,11 @@ pub(crate) use deadlines::Deadlines;
 pub(crate) use dirty_set::DirtySet;
 pub(crate) use isr_proposals::Proposals;
 use recently_fenced::RecentlyFenced;
+use throttle::Throttles;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::resources::disk_space::DiskSpace;
+use crate::telemetry::partition_changes::PartitionChanges;
 
 /// A partition, by its topic's identity.
 pub(crate) type TopicIdPartition = (TopicId, PartitionId);
@@ -62,6 +65,10 @@ pub(crate) struct Replication {
     pub(crate) proposals: Proposals,
     /// When leaders want to look at their followers again.
     pub(crate) deadlines: Deadlines,
+    /// The rates for replicas that are not in sync.
+    pub(crate) throttles: Arc<Throttles>,
+    /// Counts of ISR changes and elections.
+    pub(crate) changes: PartitionChanges,
 }
 
 impl Replication {
@@ -83,6 +90,8 @@ impl Replication {
             left: RwLock::default(),
             proposals: Proposals::default(),
             deadlines: Deadlines::default(),
+            throttles: Arc::default(),
+            changes: PartitionChanges::default(),
         })
     }
 

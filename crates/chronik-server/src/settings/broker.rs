@@ -32,6 +32,17 @@ pub(crate) enum Origin {
     Group = 8,
 }
 
+/// The rates of a node's replication throttles, in bytes per second; `None` is unlimited.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ReplicationRates {
+    /// `leader.replication.throttled.rate`
+    pub(crate) leader: Option<u64>,
+    /// `follower.replication.throttled.rate`
+    pub(crate) follower: Option<u64>,
+    /// `chronik.moves.bytes.per.second`; never 0.
+    pub(crate) moves: Option<u64>,
+}
+
 /// See the module's documentation.
 #[derive(Clone, Copy)]
 pub(crate) struct BrokerSettings<'a> {
@@ -76,6 +87,20 @@ impl<'a> BrokerSettings<'a> {
     /// The value that counts.
     pub(crate) fn value(self, name: &str) -> Option<Effective<'a>> {
         self.given(name).next().or_else(|| self.default(name))
+    }
+
+    /// The rates of this node's replication throttles. A value that an older release stored without
+    /// checking it is skipped.
+    pub(crate) fn replication_rates(self) -> ReplicationRates {
+        let rate = |name: &str| {
+            let mut values = self.given(name).chain(self.default(name));
+            values.find_map(|found| found.value.trim().parse::<u64>().ok())
+        };
+        ReplicationRates {
+            leader: rate("leader.replication.throttled.rate"),
+            follower: rate("follower.replication.throttled.rate"),
+            moves: rate("chronik.moves.bytes.per.second").filter(|rate| *rate > 0),
+        }
     }
 
     /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
@@ -178,6 +203,20 @@ mod tests {
         };
         let told = told.value("log.cleaner.backoff.ms").expect("has a value");
         assert_eq!((told.value, told.origin), ("50", Origin::Cluster));
+    }
+
+    #[test]
+    fn the_move_rate_has_a_default_takes_units_and_is_unlimited_at_zero() {
+        let rate = |value: Option<&str>| {
+            let name = "chronik.moves.bytes.per.second";
+            let given = value.map(|value| (name.to_owned(), value.to_owned(), Source::File));
+            let (image, config) = (&MetadataImage::default(), &NodeConfig::resolve(given).ok()?);
+            Some(BrokerSettings { image, config }.replication_rates().moves)
+        };
+        assert_eq!(rate(None), Some(Some(50 << 20)));
+        assert_eq!(rate(Some("10MB/s")), Some(Some(10_000_000)));
+        assert_eq!(rate(Some("0")), Some(None));
+        assert_eq!(rate(Some("-1")), None);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config};
+use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config, is_listed_only_when_set};
 use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, group_effect};
 use chronik_controller::topic_config::{Effect, TOPIC_CONFIGS};
 
@@ -88,6 +88,7 @@ fn heading(name: &str) -> &'static str {
         CLUSTER
     } else if starts(&["replica.", "broker.", "chronik.quorum.", "min.insync."])
         || name.contains("leader.")
+        || starts(&["follower.", "chronik.moves."])
     {
         REPLICATION
     } else if starts(&["group.", "offset"]) {
@@ -127,10 +128,14 @@ fn nodes() -> String {
         let dynamic_only = BROKER_CONFIGS.iter().filter(|c| is_kept_by_cluster(c.name));
         for config in dynamic_only.filter(|c| heading(c.name) == title) {
             text += &format!(
-                "| `{}` | {} | {} | none, and not valid in the file | `--cluster` only | {} |\n",
+                "| `{}` | {} | {} | none, and not valid in the file | {} | {} |\n",
                 config.name,
                 default(config.name, config.default.unwrap_or_default(), config.doc),
                 config.kind.name().to_lowercase(),
+                match is_listed_only_when_set(config.name) {
+                    true => "yes",
+                    false => "`--cluster` only",
+                },
                 config.doc,
             );
         }

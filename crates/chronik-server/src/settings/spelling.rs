@@ -75,7 +75,7 @@ pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
     let unit = unit.trim_start();
     let per_second = unit.strip_suffix("/s");
     let unit = per_second
-        .filter(|_| name.ends_with(".per.second"))
+        .filter(|_| name.ends_with(".per.second") || name.ends_with(".throttled.rate"))
         .unwrap_or(unit);
     let lower = unit.to_ascii_lowercase();
     let mut sizes = units.sizes.iter();
@@ -96,6 +96,7 @@ fn units_of(name: &str) -> Option<(&'static Units, u128)> {
         "seconds" => Some((&TIME, 1000)),
         "minutes" => Some((&TIME, 60_000)),
         "hours" => Some((&TIME, 3_600_000)),
+        "rate" if name.ends_with(".throttled.rate") => Some((&SIZE, 1)),
         _ if name.contains(".bytes") || name.ends_with(".buffer.size") => Some((&SIZE, 1)),
         _ => None,
     }

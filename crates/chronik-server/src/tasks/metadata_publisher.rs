@@ -43,6 +43,12 @@ pub(crate) async fn publish(
             peers.set_addresses(&update.image);
         }
         replicas.apply(&update.image, &update.delta).await;
+        // The metadata from before this process registered is history, not events.
+        if replicas.broker_epoch(&update.before).is_some() {
+            let (replication, images) = (replicas.replication(), [&*update.before, &*update.image]);
+            let changes = &replication.changes;
+            changes.count(replication.node, images, &update.delta);
+        }
         groups.apply(&update.image, &update.delta);
         tracing::trace!(
             target: "chronik::metadata",

@@ -174,12 +174,14 @@ impl Metrics {
 /// How partitions are, as Kafka's brokers and its controller count them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PartitionCounts {
-    /// Those that the node leads; the next two are among them.
+    /// Those that the node leads; the next three are among them.
     pub(crate) led: u64,
     /// With fewer replicas in sync than there are without those that are being added.
     pub(crate) under_replicated: u64,
     /// With fewer than an acks=all write needs.
     pub(crate) under_min_isr: u64,
+    /// With a reassignment in progress.
+    pub(crate) reassigning: u64,
     /// Those of the cluster that nobody leads.
     pub(crate) offline: u64,
 }
@@ -197,6 +199,7 @@ impl PartitionCounts {
                     let [adding, _] = state.changing_replicas();
                     let settled = state.replicas.len() - adding.len();
                     counts.led += 1;
+                    counts.reassigning += u64::from(state.reassignment.is_some());
                     counts.under_replicated += u64::from(in_sync < settled);
                     counts.under_min_isr += u64::from(is_under_min_isr);
                 }
@@ -255,6 +258,7 @@ mod tests {
             led: 5,
             under_replicated: 3,
             under_min_isr: 1,
+            reassigning: 2,
             offline: 1,
         };
         assert_eq!(PartitionCounts::of(&image, NodeId::new(1)), expected);

@@ -20,6 +20,7 @@ mod page;
 mod scenarios;
 mod scripts;
 mod status;
+mod throttles;
 mod watch;
 mod workload;
 

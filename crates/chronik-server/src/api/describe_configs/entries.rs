@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use chronik_controller::ConfigResource;
-use chronik_controller::broker_config::{BROKER_CONFIGS, UpdateMode, broker_config};
+use chronik_controller::broker_config::{
+    BROKER_CONFIGS, UpdateMode, broker_config, is_listed_only_when_set,
+};
 use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, GroupConfig};
 use chronik_controller::topic_config::{ConfigType, TOPIC_CONFIGS};
 use chronik_protocol::Str;
@@ -133,6 +135,7 @@ impl Entries<'_> {
     /// have.
     pub(super) fn broker(&self, wanted: &Wanted<'_>) -> Vec<DescribeConfigsResourceResult> {
         let known = BROKER_CONFIGS.iter().map(|row| row.name);
+        let known = known.filter(|name| !is_listed_only_when_set(name));
         let ours = SETTINGS.iter().map(|setting| setting.name);
         let BrokerSettings { image, config } = self.broker;
         let dynamic = [

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use chronik_io::{ProcessUsage, task};
 use chronik_types::TopicId;
 
 use crate::broker::Broker;
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::scrape::Scrape;
-use crate::telemetry::{log_metrics, stalls};
+use crate::telemetry::{log_metrics, process_metrics, stalls};
 
 /// The media type of what `prometheus-client` writes.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -15,12 +16,14 @@ pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 pub(super) async fn render(node: &Broker) -> String {
     let mut scrape = Scrape::default();
     add_partitions(&mut scrape, node);
+    add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.image_age().add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);
-    node.metrics.render(scrape)
+    let usage = task::blocking(ProcessUsage::read).await;
+    process_metrics::render(&usage, chronik_io::open_files_max()) + &node.metrics.render(scrape)
 }
 
 fn add_partitions(scrape: &mut Scrape, node: &Broker) {
@@ -41,6 +44,8 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
     scrape.gauge("partitions_under_replicated", help, counts.under_replicated);
     let help = "Partitions led by this node whose ISR is below min.insync.replicas.";
     scrape.gauge("partitions_under_min_isr", help, counts.under_min_isr);
+    let help = "Partitions led by this node that have a reassignment in progress.";
+    scrape.gauge("partitions_reassigning", help, counts.reassigning);
     let help = "Partitions of the cluster without a leader; 0 on all nodes but the controller.";
     scrape.gauge(
         "partitions_offline",
@@ -61,6 +66,15 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
         sizes.values().sum::<u64>(),
     );
     node.replicas.traffic().add_metrics(scrape, &sizes);
+}
+
+fn add_replication(scrape: &mut Scrape, node: &Broker) {
+    let replication = node.replicas.replication();
+    replication.changes.add_metrics(scrape);
+    replication.throttles.add_metrics(scrape);
+    let help =
+        "This node's chronik.moves.bytes.per.second; the largest integer if it is unlimited.";
+    scrape.gauge("move_rate_limit_bytes", help, node.move_rate());
 }
 
 fn add_resources(scrape: &mut Scrape, node: &Broker) {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_controller::{MetadataImage, TopicImage};
-use chronik_types::Durability;
+use chronik_types::{ChronikVersion, Durability};
+use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
 use crate::replica::partition::Partition;
+use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 use crate::settings::broker::BrokerSettings;
 use crate::settings::topic::{log_config, produce_rules};
 
@@ -24,15 +26,27 @@ impl ReplicaManager {
         }
     }
 
+    /// Sets the rates of the replication throttles.
+    pub(super) fn apply_rates(&self, image: &MetadataImage) {
+        let (config, replication) = (&*self.config, &self.replication);
+        let rates = BrokerSettings { image, config }.replication_rates();
+        let may_grant = image.has_level(ChronikVersion::Operations);
+        let now = replication.clock.now();
+        replication.throttles.configure(now, rates, may_grant);
+    }
+
     /// What is set for a topic, or else for its brokers, counts for its partitions.
     pub(super) async fn apply_config(&self, image: &MetadataImage, topic: &TopicImage) {
         let config = log_config(image, &self.config, &topic.name);
         let class = image.durability(&topic.name);
+        let lists = ThrottleLists::of(image, topic);
         for (id, told) in topic.partitions() {
+            consume_budget().await;
             let Ok(partition) = self.get(topic.id, id) else {
                 continue;
             };
             partition.log.set_config(config.clone());
+            partition.set_throttled(ThrottledReplicas::of(image, topic, &lists, id));
             self.apply_durability(&partition, class).await;
             let rules = produce_rules(image, &self.config, topic, id);
             partition.set_rules(Arc::new(rules), told.leader_epoch);

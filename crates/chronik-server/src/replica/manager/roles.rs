@@ -10,6 +10,7 @@ use chronik_types::{BrokerEpoch, PartitionId};
 use super::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, registration};
 use crate::replica::replication::TopicIdPartition;
+use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 use crate::settings::topic::{log_config, produce_rules};
 
 impl ReplicaManager {
@@ -20,6 +21,7 @@ impl ReplicaManager {
         image: &MetadataImage,
         topic: &TopicImage,
         id: PartitionId,
+        lists: &ThrottleLists,
         broker_epoch: Option<BrokerEpoch>,
     ) {
         let Some(told) = topic.partition(id) else {
@@ -41,6 +43,7 @@ impl ReplicaManager {
         let Some(partition) = held.or_else(|| self.open(image, topic, id)) else {
             return;
         };
+        partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
         if let Some(broker_epoch) = broker_epoch {
             if told.leader == Some(self.node) {
                 partition.settle().await;
@@ -49,9 +52,10 @@ impl ReplicaManager {
                 if !partition.follows(CurrentLeader::of(told)) {
                     partition.settle().await;
                 }
+                let throttles = &self.replication.throttles;
                 let source = told
                     .leader
-                    .map(|node| self.fetchers.source(node, broker_epoch));
+                    .map(|node| self.fetchers.source(node, broker_epoch, throttles));
                 partition.follow(told, source);
             }
         }

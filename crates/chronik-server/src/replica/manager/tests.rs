@@ -2,6 +2,7 @@
 
 mod copying;
 mod kept;
+mod throttles;
 
 use chronik_controller::{MetadataRecord, PartitionRegistration};
 use chronik_log::{AppendAsLeader, LogConfig, PartitionKey};

@@ -114,6 +114,7 @@ impl Partition {
         let follower = Follower::new(leader.epoch, told.unclean_epoch, known);
         state.role = Role::Follower { leader, follower };
         state.source = source;
+        self.restart_backlog_sync(&mut state, told.adding.contains(&self.replication.node));
         state.check_invariants();
         let source = state.source.clone();
         drop(state);
@@ -165,7 +166,13 @@ impl Partition {
         }
         let now = self.replication.clock.now();
         let position = View::new(&self.log).with(|log| follower.next_fetch(now, log));
-        position.map_or(NextFetch::Later, NextFetch::From)
+        let Some(mut position) = position else {
+            return NextFetch::Later;
+        };
+        if state.backlog_sync.is_pending() {
+            position.durable_offset.get_or_insert(Offset::ZERO);
+        }
+        NextFetch::From(position)
     }
 
     /// Carries out what the leader sent in this epoch. Records go into the log at once.
@@ -202,6 +209,7 @@ impl Partition {
                     Ok(()) => AfterFetch::Appended,
                     Err(pause) => AfterFetch::Pause(follower.on_failed(now) + pause),
                 };
+                self.on_replicated(state, view.log_end, &part.answer);
                 if let Some(progress) = progress {
                     self.advance_to(state, progress);
                 }
@@ -307,7 +315,7 @@ impl Partition {
         self.log.set_durability(class).await
     }
 
-    async fn on_changed(&self, leader: NodeId, done: Result<(), LogError>) {
+    async fn on_changed(self: &Arc<Self>, leader: NodeId, done: Result<(), LogError>) {
         let clock = &self.replication.clock;
         let (until, source) = {
             let mut state = self.lock();
@@ -322,6 +330,7 @@ impl Partition {
                 }
                 Err(_) => Some(follower.on_failed(clock.now())),
             };
+            self.restart_backlog_sync(&mut state, false);
             (until, source)
         };
         if let Err(error) = done {

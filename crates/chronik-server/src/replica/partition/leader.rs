@@ -286,6 +286,10 @@ impl Partition {
         if let Ok(leader) = state.leader() {
             let effects = event(leader);
             self.carry_out(&mut state, effects);
+            if !state.throttled.is_empty() {
+                // The high watermark may now wait for a throttled follower.
+                state.mark_followers();
+            }
         }
     }
 

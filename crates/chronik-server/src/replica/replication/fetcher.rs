@@ -7,6 +7,7 @@
 //! ```
 //! What became durable is told at once, though a request is waiting over there: the leader answers
 //! that one and keeps the newer. After a broken connection every stream begins anew.
+//! Each request also says how many throttled bytes its response may carry (`throttle`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -19,6 +20,7 @@ use chronik_raft::TransportFuture;
 use chronik_types::{BrokerEpoch, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
+use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
 use super::wire::{Begin, FollowerOffsets, ReplicaFetchRequest, decode_parts};
 use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
@@ -80,7 +82,12 @@ impl Fetchers {
     }
 
     /// What is copied from `leader`; its task runs from the first time on.
-    pub(crate) fn source(&self, leader: NodeId, broker_epoch: BrokerEpoch) -> Arc<Source> {
+    pub(crate) fn source(
+        &self,
+        leader: NodeId,
+        broker_epoch: BrokerEpoch,
+        throttles: &Arc<Throttles>,
+    ) -> Arc<Source> {
         let mut running = self.running.lock();
         let begin = || {
             let source = Arc::<Source>::default();
@@ -91,7 +98,8 @@ impl Fetchers {
                 broker_epoch,
                 source: Arc::clone(&source),
             };
-            let task = task::spawn_owner(&self.env.exit, "replica fetcher", fetcher.run());
+            let run = fetcher.run(ThrottleShare::new(throttles));
+            let task = task::spawn_owner(&self.env.exit, "replica fetcher", run);
             Running { source, task }
         };
         match &mut *running {
@@ -140,10 +148,12 @@ struct Conversation {
     in_flight: VecDeque<TransportFuture>,
     /// Whether the leader's node has answered at all.
     has_answer: bool,
+    /// When the leader is to get the grant that a throttle withheld from the last request.
+    grant_at: Option<Instant>,
 }
 
 impl Fetcher {
-    async fn run(self) {
+    async fn run(self, mut share: ThrottleShare) {
         let (mut pause, mut told) = (RETRY_MIN, false);
         // They outlive a connection: nothing else has a paused partition looked at again.
         let mut pauses = BTreeSet::new();
@@ -153,7 +163,7 @@ impl Fetcher {
                 pauses,
                 ..Conversation::default()
             };
-            let why = self.converse(&mut conversation).await;
+            let why = self.converse(&mut conversation, &mut share).await;
             pauses = conversation.pauses;
             if conversation.has_answer {
                 (pause, told) = (RETRY_MIN, false);
@@ -169,16 +179,21 @@ impl Fetcher {
     }
 
     /// Copies until the connection breaks; why it did.
-    async fn converse(&self, conversation: &mut Conversation) -> String {
+    async fn converse(&self, conversation: &mut Conversation, share: &mut ThrottleShare) -> String {
         let clock = &self.env.clock;
         loop {
             let has_room = conversation.in_flight.len() < IN_FLIGHT;
             if has_room {
                 conversation.changed.extend(self.source.dirty.take());
-                conversation.end_pauses(clock.now());
-                let request = conversation.request(self);
+                let now = clock.now();
+                conversation.end_pauses(now);
+                let mut request = conversation.request(self);
                 let waits = conversation.in_flight.is_empty() && !conversation.streams.is_empty();
-                if !request.is_empty() || waits {
+                let is_grant_due = conversation.grant_at.is_some_and(|at| at <= now);
+                if !request.is_empty() || waits || is_grant_due {
+                    // In this order, a withheld grant always has its timer.
+                    conversation.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
+                    request.grant = share.grant(now);
                     match self.send(&request) {
                         Ok(answer) => conversation.in_flight.push_back(answer),
                         Err(why) => return why,
@@ -187,6 +202,7 @@ impl Fetcher {
                 }
             }
             let pause = conversation.pauses.first().map(|(at, _)| *at);
+            let pause = pause.into_iter().chain(conversation.grant_at).min();
             let answer = async {
                 match conversation.in_flight.front_mut() {
                     Some(answer) => answer.await,
@@ -201,7 +217,7 @@ impl Fetcher {
             conversation.in_flight.pop_front();
             match answer {
                 Ok(bytes) => {
-                    if let Err(why) = conversation.take(self.leader, &bytes) {
+                    if let Err(why) = conversation.take(self, share, &bytes) {
                         return why;
                     }
                     // Backpressure: records wait in memory for the journal, which all logs share.
@@ -297,9 +313,15 @@ impl Conversation {
     }
 
     /// Carries out an answer.
-    fn take(&mut self, leader: NodeId, bytes: &Bytes) -> Result<(), String> {
+    fn take(
+        &mut self,
+        fetcher: &Fetcher,
+        share: &mut ThrottleShare,
+        bytes: &Bytes,
+    ) -> Result<(), String> {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
         self.has_answer = true;
+        let (leader, now) = (fetcher.leader, fetcher.env.clock.now());
         for part in parts {
             let Some(key) = self.by_index.get(&part.index).copied() else {
                 continue;
@@ -307,6 +329,8 @@ impl Conversation {
             let stream = self.streams.get_mut(&key);
             let stream = stream.filter(|s| s.is_open && s.number == part.number);
             let Some(stream) = stream else { continue };
+            let throttles = stream.partition.backlog_throttles(&part);
+            share.spend(now, throttles, part.records.len());
             match stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part)

@@ -6,7 +6,10 @@
 //!                                                            └─ nothing for a while ► empty answer
 //! ```
 //! Reads the log's end, not only what is committed, and does not wait for this node's own sync.
+//! Streams under a replication throttle take another way (`throttled`).
 //! Absent: who may be in sync, which the partition's leader decides.
+
+mod throttled;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +22,9 @@ use chronik_replication::FetchAnswer;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
 
+use self::throttled::{Reading, Throttled};
 use super::DirtySet;
+use super::throttle::ThrottleShare;
 use super::wire::{
     Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, encode_parts,
 };
@@ -41,6 +46,7 @@ pub(crate) type Numbered = (u32, Bytes);
 pub(crate) type Answered = (u32, Vec<Bytes>);
 
 /// One partition that is copied over this connection.
+#[derive(Clone)]
 struct Stream {
     partition: Arc<Partition>,
     number: u32,
@@ -49,6 +55,8 @@ struct Stream {
     next: Offset,
     /// The high watermark and the log's start that the follower knows.
     told: (Offset, Offset),
+    /// When a read last reached the log end.
+    caught_up_at: Option<Instant>,
 }
 
 struct Session {
@@ -63,6 +71,7 @@ struct Session {
     refused: Vec<ReplicaFetchPartition>,
     /// The copy that had its turn last.
     last: u32,
+    throttled: Throttled,
 }
 
 /// Serves a follower's node until its requests end.
@@ -73,6 +82,7 @@ pub(crate) async fn serve(
     answers: mpsc::Sender<Answered>,
 ) -> Result<(), DecodeError> {
     let clock = replicas.replication().clock.clone();
+    let share = ThrottleShare::new(&replicas.replication().throttles);
     let mut session = Session {
         replicas,
         follower,
@@ -81,11 +91,13 @@ pub(crate) async fn serve(
         offset_updates: Arc::default(),
         refused: Vec::new(),
         last: 0,
+        throttled: Throttled::new(share),
     };
     let mut parked: Option<(u32, Instant)> = None;
+    let mut reading: Option<Reading> = None;
     loop {
         if let Some((correlation, _)) = parked {
-            let parts = session.collect().await;
+            let parts = session.collect(clock.now()).await;
             if !parts.is_empty() {
                 parked = None;
                 if answers
@@ -97,9 +109,25 @@ pub(crate) async fn serve(
                 }
             }
         }
-        let until = parked.map_or_else(|| clock.now(), |(_, until)| until);
+        let now = clock.now();
+        // In this order, a turn that cannot start always has its timer.
+        let turn = session.throttled.next_turn(now);
+        reading = reading.or_else(|| session.start_turn(now));
+        let read = async {
+            match &mut reading {
+                Some(read) => read.await,
+                None => std::future::pending().await,
+            }
+        };
+        let until = parked.map_or(now, |(_, until)| until);
         let over = tokio::select! {
             biased;
+            // First, because on a busy connection another branch is always ready.
+            read = read => {
+                session.throttled.read = Some(read);
+                reading = None;
+                None
+            }
             request = requests.recv() => {
                 let Some((correlation, body)) = request else { return Ok(()) };
                 let before = parked.replace((correlation, clock.now() + PARKED_MAX));
@@ -113,6 +141,7 @@ pub(crate) async fn serve(
                 None
             }
             () = clock.sleep_until(until), if parked.is_some() => parked.take(),
+            () = clock.sleep_until(turn.unwrap_or(now)), if turn.is_some() => None,
         };
         if let Some((correlation, _)) = over {
             let offset_updates = session.take_offset_updates();
@@ -129,6 +158,7 @@ pub(crate) async fn serve(
 
 impl Session {
     fn obey(&mut self, request: ReplicaFetchRequest) {
+        self.throttled.on_request(request.grant);
         for index in request.end {
             self.forget(index);
         }
@@ -159,6 +189,7 @@ impl Session {
             epoch: begin.leader_epoch,
             next: begin.held.log_end,
             told: (begin.held.high_watermark, begin.held.log_start),
+            caught_up_at: None,
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
@@ -177,6 +208,10 @@ impl Session {
             // Its log may have been busy when it heard of the deletion.
             stream.told.1 = held.log_start;
             self.offset_updates.mark(index);
+        }
+        if self.throttled.queue.contains(index) {
+            // After this report the high watermark may wait for the follower.
+            self.records.mark(index);
         }
         let (partition, epoch) = (Arc::clone(&stream.partition), stream.epoch);
         if let Err(refused) =
@@ -199,18 +234,22 @@ impl Session {
     }
 
     fn forget(&mut self, index: u32) {
+        self.throttled.queue.remove(index);
         if let Some(stream) = self.streams.remove(&index) {
             stream.partition.remove_follower(&self.records);
         }
     }
 
     /// What is to be told at once, with everything else that there is to tell.
-    async fn collect(&mut self) -> Vec<ReplicaFetchPartition> {
+    async fn collect(&mut self, now: Instant) -> Vec<ReplicaFetchPartition> {
         let mut parts = std::mem::take(&mut self.refused);
         let marked = self.records.take();
         let (first, then): (Vec<_>, Vec<_>) = marked.into_iter().partition(|at| *at > self.last);
         let mut left = ANSWER_BYTES;
         for index in first.into_iter().chain(then) {
+            if self.queue_if_throttled(now, index) {
+                continue;
+            }
             if left == 0 {
                 self.records.mark(index);
                 continue;
@@ -219,12 +258,14 @@ impl Session {
                 continue;
             };
             match stream.read(left).await {
-                Ok(None) => {}
+                Ok(None) => stream.caught_up_at = Some(now),
                 Ok(Some((part, has_more))) => {
                     left = left.saturating_sub(part.records.len());
                     self.last = index;
                     if has_more {
                         self.records.mark(index);
+                    } else {
+                        stream.caught_up_at = Some(now);
                     }
                     parts.push(ReplicaFetchPartition { index, ..part });
                 }
@@ -240,6 +281,7 @@ impl Session {
                 }
             }
         }
+        self.finish_turn(now, &mut parts);
         if !parts.is_empty() {
             parts.extend(self.take_offset_updates());
         }

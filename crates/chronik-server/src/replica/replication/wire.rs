@@ -1,10 +1,11 @@
 //! What a follower's node and a leader's node tell each other about copies.
 //!
 //! ```text
-//! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32]
+//! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32], grant
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
 //!             last fetched epoch option i32, holdings
 //!   holdings: log start i64, log end i64, durable end option i64, high watermark i64
+//!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
 //! answer:  [part], the records of all parts in their order
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
@@ -30,6 +31,17 @@ pub(crate) struct ReplicaFetchRequest {
     pub(crate) held: Vec<(u32, FollowerOffsets)>,
     /// Partitions that are not copied any more.
     pub(crate) end: Vec<u32>,
+    pub(crate) grant: Option<Grant>,
+}
+
+/// The most bytes of throttled replicas that the follower takes in one response. Above 0, the first
+/// batch passes whatever its size. Each request replaces the grant of the one before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Grant {
+    /// Under `follower.replication.throttled.rate`.
+    pub(crate) follower_bytes: u32,
+    /// Under `chronik.moves.bytes.per.second`.
+    pub(crate) move_bytes: u32,
 }
 
 /// A stream of records that begins where the follower's log ends.
@@ -49,7 +61,8 @@ pub(crate) struct Begin {
 pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
-    /// What is really synced, where that is known.
+    /// What is really synced, where that is known. In `quorum-memory`: zero while a backlog is still to
+    /// be synced, else `None`.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
 }
@@ -81,6 +94,7 @@ impl ReplicaFetchRequest {
             begin: Vec::new(),
             held: Vec::new(),
             end: Vec::new(),
+            grant: None,
         }
     }
 
@@ -105,6 +119,10 @@ impl ReplicaFetchRequest {
             write_held(w, held);
         });
         w.list(self.end.iter(), |w, index| w.u32(*index));
+        if let Some(grant) = self.grant {
+            w.u32(grant.follower_bytes);
+            w.u32(grant.move_bytes);
+        }
         w.bytes.into()
     }
 
@@ -125,6 +143,13 @@ impl ReplicaFetchRequest {
             })?,
             held: r.list(|r| Ok((r.u32()?, read_held(r)?)))?,
             end: r.list(Reader::u32)?,
+            grant: match r.is_empty() {
+                true => None,
+                false => Some(Grant {
+                    follower_bytes: r.u32()?,
+                    move_bytes: r.u32()?,
+                }),
+            },
         };
         r.end()?;
         Ok(request)
@@ -245,6 +270,20 @@ mod tests {
         let bytes = request.encode();
         assert_eq!(ReplicaFetchRequest::decode(&bytes).unwrap(), request);
         assert!(ReplicaFetchRequest::decode(&bytes[1..]).is_err());
+    }
+
+    #[test]
+    fn a_grant_follows_the_request_of_feature_level_1() {
+        let level_1 = [&4_u64.to_be_bytes()[..], &[0; 12]].concat();
+        let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(4));
+        assert_eq!(request.encode(), level_1);
+        request.grant = Some(Grant {
+            follower_bytes: 1,
+            move_bytes: 2,
+        });
+        let level_2 = [&level_1[..], &[0, 0, 0, 1, 0, 0, 0, 2]].concat();
+        assert_eq!(request.encode(), level_2);
+        assert_eq!(ReplicaFetchRequest::decode(&level_2).unwrap(), request);
     }
 
     #[test]

@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use super::deletions::create;
 use super::{Cluster, Told, in_time, workload};
 
-const TOPIC: &str = "moving";
+pub(super) const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 2;
 
 /// Gives the first partitions other replicas; `None` takes that back.
-async fn reassign(connection: &Connection, replicas: &[Option<Vec<i32>>]) {
+pub(super) async fn reassign(connection: &Connection, replicas: &[Option<Vec<i32>>]) {
     use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
     let partitions = (0..).zip(replicas).map(|(partition_index, replicas)| {
         let replicas = replicas.clone();

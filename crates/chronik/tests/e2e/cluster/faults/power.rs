@@ -1,11 +1,15 @@
 //! The power of all machines at once: what nobody had synced is gone everywhere.
 
+use chronik_protocol::Codec;
 use rustix::process::Signal;
 
-use super::super::Cluster;
+use super::super::deletions::create;
 use super::super::load::Load;
+use super::super::moving::{TOPIC, reassign};
+use super::super::{Cluster, Told};
 use super::SMALL;
 use crate::filesystem::Filesystem;
+use crate::wire;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_power_of_all_three_is_cut_again_and_again() {
@@ -45,4 +49,36 @@ async fn the_power_of_all_three_is_cut_again_and_again() {
         "producer_snapshot_damaged",
     ];
     cluster.assert_told(&[], may).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quorum_memory_partition_survives_a_power_cut_right_after_its_move() {
+    const RECORDS: usize = 20;
+    let Some(disk) = Filesystem::with_power("a power cut after a move") else {
+        return;
+    };
+    let mut cluster = Cluster::with(&format!("{SMALL}chronik.durability = \"quorum-memory\"\n"));
+    cluster.put_on(&disk, 3);
+    cluster.start_all();
+    let old_leader = cluster.connect(1).await;
+    create(&old_leader, TOPIC, [[1, 2], [2, 1]]).await;
+    let whole = |told: &Told| told.in_sync(2);
+    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    for _ in 0..RECORDS {
+        let written = wire::produce(&old_leader, TOPIC, wire::batch(Codec::None, b"old")).await;
+        assert_eq!(written.map(|(code, _)| code), Some(0));
+    }
+    reassign(&old_leader, &[Some(vec![3])]).await;
+    cluster.until_told(1, "event=\"replica_deleted\"").await;
+
+    cluster.node(3).signal(Signal::STOP);
+    cluster.node(3).until_still();
+    disk.copy();
+    cluster.kill(3);
+    disk.go_on_from_the_copy();
+    cluster.restart(3);
+    let is_led = |told: &Told| told.partitions[&(TOPIC.to_owned(), 0)].leader == 3;
+    cluster.until_all_tell(&[3], &[TOPIC], is_led).await;
+    let kept = wire::read_all(&cluster.connect(3).await, TOPIC).await;
+    assert_eq!(kept.len(), RECORDS);
 }

@@ -1,0 +1,244 @@
+//! What a leader's session sends under replication throttles.
+
+use bytes::Bytes;
+use chronik_controller::{MoveCause, PlannedMove};
+use tokio::sync::mpsc;
+
+use super::*;
+use crate::replica::replication::follower_session::{self, Answered, Numbered};
+use crate::replica::replication::wire::{
+    Begin, FollowerOffsets, Grant, ReplicaFetchRequest, decode_parts,
+};
+
+const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
+/// The follower is in sync with this partition, and lacks the records of all others.
+const IN_SYNC: u32 = 0;
+const PARTITIONS: u32 = 4;
+const BATCHES: usize = 3;
+
+/// A leader with records in every partition, and the connection of its follower.
+struct Link {
+    manager: Arc<ReplicaManager>,
+    image: MetadataImage,
+    requests: mpsc::Sender<Numbered>,
+    answers: mpsc::Receiver<Answered>,
+    /// What the next request starts.
+    begin: Vec<Begin>,
+    _dir: tempfile::TempDir,
+}
+
+fn id(index: u32) -> PartitionId {
+    PartitionId::new(i32::try_from(index).unwrap())
+}
+
+fn name() -> TopicName {
+    TopicName::new("throttled").unwrap()
+}
+
+fn led_here(replicas: Vec<NodeId>) -> PartitionRegistration {
+    PartitionRegistration {
+        isr: replicas.clone(),
+        replicas,
+        leader: Some(NODE),
+        leader_epoch: LeaderEpoch::new(0),
+        ..PartitionRegistration::default()
+    }
+}
+
+impl Link {
+    async fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (manager, mut image) = (manager(dir.path()).await, MetadataImage::default());
+
+        let topic = MetadataRecord::TopicCreated {
+            id: TOPIC,
+            name: name(),
+        };
+        let mut records = vec![broker(NODE), broker(OTHER), topic];
+        records.extend(
+            (0..PARTITIONS).map(|index| MetadataRecord::PartitionCreated {
+                topic: TOPIC,
+                partition: id(index),
+                registration: match index {
+                    IN_SYNC => led_here(vec![NODE, OTHER]),
+                    _ => led_here(vec![NODE]),
+                },
+            }),
+        );
+        decide(&manager, &mut image, records).await;
+        let (requests, inbox) = mpsc::channel(1);
+        let (outbox, answers) = mpsc::channel(1);
+        tokio::spawn(follower_session::serve(
+            Arc::clone(&manager),
+            OTHER,
+            inbox,
+            outbox,
+        ));
+        let begin = (0..PARTITIONS).map(|index| Begin {
+            index,
+            number: 1,
+            topic: TOPIC,
+            partition: id(index),
+            leader_epoch: LeaderEpoch::new(0),
+            last_fetched_epoch: None,
+            held: FollowerOffsets {
+                log_start: Offset::ZERO,
+                log_end: Offset::ZERO,
+                durable_end: Some(Offset::ZERO),
+                high_watermark: Offset::ZERO,
+            },
+        });
+        let mut link = Self {
+            manager,
+            image,
+            requests,
+            answers,
+            begin: begin.collect(),
+            _dir: dir,
+        };
+        for index in 0..PARTITIONS {
+            for _ in 0..BATCHES {
+                link.append(index);
+            }
+            let led = link.manager.get(TOPIC, id(index)).unwrap();
+            let end = led.log.offsets().log_end;
+            led.log.durable(end).await;
+            led.on_durable(end);
+        }
+        let added = (1..PARTITIONS).map(|index| MetadataRecord::PartitionChanged {
+            topic: TOPIC,
+            partition: id(index),
+            registration: PartitionRegistration {
+                replicas: vec![NODE, OTHER],
+                adding: vec![OTHER],
+                partition_epoch: PartitionEpoch::new(1),
+                ..led_here(vec![NODE])
+            },
+        });
+        decide(&link.manager, &mut link.image, added.collect()).await;
+        link
+    }
+
+    fn append(&self, index: u32) {
+        let led = self.manager.get(TOPIC, id(index)).unwrap();
+        assert!(
+            led.append(Acks::Leader, |log, _| log.append(batch()))
+                .is_ok()
+        );
+    }
+
+    async fn set(&mut self, resource: ConfigResource, name: &str, value: Option<&str>) {
+        let changed = MetadataRecord::ConfigChanged {
+            resource,
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+        };
+        decide(&self.manager, &mut self.image, vec![changed]).await;
+    }
+
+    /// Sends a request; returns the partitions with records in its response, and their batches.
+    async fn fetch(&mut self, grant: Option<Grant>) -> Vec<(u32, usize)> {
+        let request = ReplicaFetchRequest {
+            begin: std::mem::take(&mut self.begin),
+            grant,
+            ..ReplicaFetchRequest::new(BrokerEpoch::new(2))
+        };
+        self.requests.send((1, request.encode())).await.unwrap();
+        let (_, answer) = self.answers.recv().await.unwrap();
+        let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
+        let batch_bytes = batch().batch.len();
+        let batches = parts
+            .iter()
+            .map(|part| (part.index, part.records.len() / batch_bytes));
+        batches.filter(|(_, batches)| *batches > 0).collect()
+    }
+
+    /// Requests until a response has records.
+    async fn next_records(&mut self, grant: Option<Grant>) -> Vec<(u32, usize)> {
+        for _ in 0..30 {
+            let records = self.fetch(grant).await;
+            if !records.is_empty() {
+                return records;
+            }
+        }
+        panic!("no records arrive");
+    }
+}
+
+#[tokio::test]
+async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions() {
+    const LIST: &str = "leader.replication.throttled.replicas";
+    let mut link = Link::new().await;
+    let (topic, rate) = (
+        ConfigResource::Topic(name()),
+        "leader.replication.throttled.rate",
+    );
+    link.set(ConfigResource::ClusterDefault, rate, Some("0"))
+        .await;
+    // The leader list names the sender, so 3:2 throttles nothing here.
+    link.set(topic.clone(), LIST, Some("0:1,1:1,2:1,3:2")).await;
+    assert_eq!(link.fetch(None).await, [(3, BATCHES), (IN_SYNC, BATCHES)]);
+    for index in [IN_SYNC, 1] {
+        link.append(index);
+    }
+    assert_eq!(link.fetch(None).await, [(IN_SYNC, 1)]);
+    assert_eq!(link.fetch(None).await, [], "the link is never silent");
+
+    link.set(topic, LIST, Some("2:1")).await;
+    assert_eq!(link.next_records(None).await, [(1, BATCHES + 1)]);
+    link.set(ConfigResource::Broker(NODE), rate, Some("1000000"))
+        .await;
+    assert_eq!(link.next_records(None).await, [(2, BATCHES)]);
+}
+
+#[tokio::test]
+async fn partitions_take_turns_at_a_followers_grants_and_a_larger_batch_passes() {
+    let grant = |follower_bytes| {
+        Some(Grant {
+            follower_bytes,
+            move_bytes: 0,
+        })
+    };
+    let mut link = Link::new().await;
+    let list = "follower.replication.throttled.replicas";
+    link.set(ConfigResource::Topic(name()), list, Some("*"))
+        .await;
+    assert_eq!(link.fetch(grant(0)).await, [(IN_SYNC, BATCHES)]);
+    for _ in 0..BATCHES {
+        for index in 1..PARTITIONS {
+            assert_eq!(link.next_records(grant(1)).await, [(index, 1)]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
+    let grant = |move_bytes| {
+        Some(Grant {
+            follower_bytes: 0,
+            move_bytes,
+        })
+    };
+    let mut link = Link::new().await;
+    // The follower is being added only to the second of these.
+    let planned = [IN_SYNC, 1].map(|index| MetadataRecord::MovePlanned {
+        topic: TOPIC,
+        partition: id(index),
+        planned: Some(PlannedMove {
+            target: vec![NODE, OTHER],
+            cause: MoveCause::Rebalance,
+        }),
+    });
+    decide(&link.manager, &mut link.image, planned.into()).await;
+    let rate = "chronik.moves.bytes.per.second";
+    link.set(ConfigResource::ClusterDefault, rate, Some("1"))
+        .await;
+    let others = [2, 3, IN_SYNC].map(|index| (index, BATCHES));
+    assert_eq!(link.fetch(grant(0)).await, others);
+    assert_eq!(link.fetch(grant(0)).await, []);
+    assert_eq!(link.next_records(grant(u32::MAX)).await, [(1, 1)]);
+    assert_eq!(link.fetch(grant(u32::MAX)).await, []);
+    link.set(ConfigResource::ClusterDefault, rate, Some("0"))
+        .await;
+    assert_eq!(link.next_records(grant(u32::MAX)).await, [(1, BATCHES - 1)]);
+}

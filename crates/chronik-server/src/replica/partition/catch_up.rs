@@ -1,0 +1,105 @@
+//! The backlog of a replica that is not in sync: which throttles it is replicated under, and the sync
+//! that a `quorum-memory` follower makes before it joins the ISR (I1).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_replication::{FetchAnswer, Replicated};
+use chronik_types::{Durability, NodeId, Offset};
+
+use super::{Partition, State};
+use crate::replica::replication::throttle::{ThrottleSet, ThrottledReplicas};
+use crate::replica::replication::wire::ReplicaFetchPartition;
+
+/// Between two attempts to sync a backlog, as on a full disk.
+const SYNC_RETRY: Duration = Duration::from_secs(1);
+
+impl Partition {
+    pub(crate) fn set_throttled(&self, throttled: ThrottledReplicas) {
+        let mut state = self.lock();
+        if state.throttled != throttled {
+            state.throttled = throttled;
+            state.mark_followers();
+        }
+    }
+
+    /// On the leader: the throttles of a follower. A follower that the high watermark waits for has
+    /// none, because producers would wait with it.
+    pub(crate) fn follower_throttles(&self, follower: NodeId) -> ThrottleSet {
+        let mut state = self.lock();
+        let throttles = state.throttled.get(follower);
+        match state.leader() {
+            Ok(leader) if !leader.waits_for(follower) => throttles,
+            Ok(_) | Err(_) => ThrottleSet::NONE,
+        }
+    }
+
+    /// On the follower: its own throttles that these records count against, before they are appended.
+    /// An in-sync follower has everything below the high watermark, so its records never count.
+    pub(crate) fn backlog_throttles(&self, part: &ReplicaFetchPartition) -> ThrottleSet {
+        let log_end = Some(self.log.offsets().log_end);
+        if part.records.is_empty() || log_end >= part.answer.high_watermark {
+            return ThrottleSet::NONE;
+        }
+        let throttles = self.lock().throttled.get(self.replication.node);
+        throttles.intersection(ThrottleSet::RECEIVING)
+    }
+
+    /// The follower has appended the records of `answer` to a log that ended at `start`.
+    pub(super) fn on_replicated(
+        self: &Arc<Self>,
+        state: &mut State,
+        start: Offset,
+        answer: &FetchAnswer,
+    ) {
+        if self.log.durability() != Durability::QuorumMemory {
+            return;
+        }
+        let records = Replicated {
+            start,
+            end: self.log.offsets().log_end,
+            high_watermark: answer.high_watermark.unwrap_or(Offset::ZERO),
+        };
+        let now = self.replication.clock.now();
+        if state.backlog_sync.on_append(now, records) {
+            tokio::spawn(Arc::clone(self).sync_backlog());
+        }
+    }
+
+    /// The follower has a new leader or a truncated log. `is_added` says that it has never been in
+    /// sync, so all its records are backlog, also those from before a restart.
+    pub(super) fn restart_backlog_sync(self: &Arc<Self>, state: &mut State, is_added: bool) {
+        let may_have_backlog = is_added
+            && self.log.durability() == Durability::QuorumMemory
+            && self.log.size_bytes() > 0;
+        if state.backlog_sync.on_restart(may_have_backlog) {
+            tokio::spawn(Arc::clone(self).sync_backlog());
+        }
+    }
+
+    async fn sync_backlog(self: Arc<Self>) {
+        let clock = &self.replication.clock;
+        loop {
+            match self.log.flush_to_disk().await {
+                Ok(true) => break,
+                Ok(false) => clock.sleep_until(clock.now() + SYNC_RETRY).await,
+                // The log is deleted, offline or closed, so this replica stays out of the ISR.
+                Err(_) => return,
+            }
+        }
+        let mut state = self.lock();
+        state.backlog_sync.on_synced(clock.now());
+        if let Some(source) = &state.source {
+            source.dirty.mark(self.key());
+        }
+    }
+}
+
+impl State {
+    /// Makes the followers' sessions check this partition again.
+    pub(super) fn mark_followers(&self) {
+        for handle in &self.followers {
+            handle.records.mark(handle.index);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Replication throttles: the rates at which this node sends and receives the backlog of replicas that
+//! are not in sync.
+//!
+//! ```text
+//! leader                                                follower
+//! Leader, MoveOut ─► allowance ─┐                       Follower, MoveIn
+//!                               ├─► read ─── records ─► spend
+//! queue of throttled streams ───┤                         │
+//!                               └─────────── grant ◄──── allowance
+//! ```
+//! A throttle limits only how many throttled bytes a response carries. It never delays a request, a
+//! response or a follower's offsets, so in-sync partitions on the same connection do not wait for it.
+//!
+//! - `limiter`: one rate. - `queue`: which streams are next. - `replicas`: which replicas are throttled.
+//!
+//! Absent: reading and sending (`follower_session`), receiving (`fetcher`).
+
+mod limiter;
+mod queue;
+mod replicas;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_types::Instant;
+use prometheus_client::metrics::MetricType;
+
+use limiter::{RateLimiter, Ticket};
+pub(crate) use queue::ThrottledQueue;
+pub(crate) use replicas::{ThrottleLists, ThrottledReplicas};
+
+use super::wire::Grant;
+use crate::settings::broker::ReplicationRates;
+use crate::telemetry::scrape::Scrape;
+
+/// One of a node's rates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Throttle {
+    /// `leader.replication.throttled.rate`
+    Leader,
+    /// `follower.replication.throttled.rate`
+    Follower,
+    /// `chronik.moves.bytes.per.second`, for what the node sends.
+    MoveOut,
+    /// `chronik.moves.bytes.per.second`, for what the node receives.
+    MoveIn,
+}
+
+impl Throttle {
+    const ALL: [Self; 4] = [Self::Leader, Self::Follower, Self::MoveOut, Self::MoveIn];
+
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::MoveOut => "move_out",
+            Self::MoveIn => "move_in",
+        }
+    }
+}
+
+/// The throttles that apply to one replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ThrottleSet(u8);
+
+impl ThrottleSet {
+    pub(crate) const NONE: Self = Self(0);
+    /// The throttles that the leader enforces.
+    pub(crate) const SENDING: Self = Self::NONE.with(Throttle::Leader).with(Throttle::MoveOut);
+    /// The throttles that the follower enforces.
+    pub(crate) const RECEIVING: Self = Self::NONE.with(Throttle::Follower).with(Throttle::MoveIn);
+
+    const fn with(self, throttle: Throttle) -> Self {
+        Self(self.0 | (1 << throttle as u8))
+    }
+
+    pub(crate) const fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    fn iter(self) -> impl Iterator<Item = Throttle> {
+        let all = Throttle::ALL.into_iter();
+        all.filter(move |throttle| self.with(*throttle) == self)
+    }
+
+    fn all_nonempty() -> impl Iterator<Item = Self> {
+        (1..1 << Throttle::ALL.len()).map(Self)
+    }
+}
+
+/// The rates of a node, shared by all its replication connections.
+#[derive(Debug, Default)]
+pub(crate) struct Throttles {
+    limiters: Mutex<[RateLimiter; 4]>,
+    /// Whether the cluster's feature level lets a follower send a [`Grant`].
+    may_grant: AtomicBool,
+}
+
+impl Throttles {
+    pub(crate) fn configure(&self, now: Instant, rates: ReplicationRates, may_grant: bool) {
+        self.may_grant.store(may_grant, Ordering::Relaxed);
+        let mut limiters = self.limiters.lock();
+        for throttle in Throttle::ALL {
+            let rate = match throttle {
+                Throttle::Leader => rates.leader,
+                Throttle::Follower => rates.follower,
+                Throttle::MoveOut | Throttle::MoveIn => rates.moves,
+            };
+            limiters[throttle as usize].set_rate(now, rate);
+        }
+    }
+
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let help = "Bytes replicated under a replication throttle.";
+        let family = scrape.family(MetricType::Counter, "replication_throttled_bytes", help);
+        let limiters = self.limiters.lock();
+        for throttle in Throttle::ALL {
+            let bytes = limiters[throttle as usize].spent_bytes();
+            family.add(&[("throttle", throttle.label())], bytes);
+        }
+    }
+}
+
+/// One connection's share of its node's [`Throttles`]. Connections take turns.
+#[derive(Debug)]
+pub(crate) struct ThrottleShare {
+    throttles: Arc<Throttles>,
+    tickets: [Ticket; 4],
+}
+
+impl ThrottleShare {
+    /// A new connection queues behind all others, so reconnecting gains nothing.
+    pub(crate) fn new(throttles: &Arc<Throttles>) -> Self {
+        let tickets = throttles
+            .limiters
+            .lock()
+            .each_ref()
+            .map(RateLimiter::ticket);
+        Self {
+            throttles: Arc::clone(throttles),
+            tickets,
+        }
+    }
+
+    /// The bytes that a leader may send now under one throttle; a follower without a grant takes any.
+    pub(crate) fn allowance(
+        &self,
+        now: Instant,
+        throttle: Throttle,
+        grant: Option<Grant>,
+    ) -> usize {
+        match throttle {
+            Throttle::Leader | Throttle::MoveOut => self.own_allowance(now, throttle) as usize,
+            Throttle::Follower => grant.map_or(usize::MAX, |grant| grant.follower_bytes as usize),
+            Throttle::MoveIn => grant.map_or(usize::MAX, |grant| grant.move_bytes as usize),
+        }
+    }
+
+    /// What a follower lets its leader send now.
+    pub(crate) fn grant(&self, now: Instant) -> Option<Grant> {
+        let may_grant = self.throttles.may_grant.load(Ordering::Relaxed);
+        may_grant.then(|| Grant {
+            follower_bytes: self.own_allowance(now, Throttle::Follower),
+            move_bytes: self.own_allowance(now, Throttle::MoveIn),
+        })
+    }
+
+    fn own_allowance(&self, now: Instant, throttle: Throttle) -> u32 {
+        let slot = throttle as usize;
+        self.throttles.limiters.lock()[slot].allowance(now, self.tickets[slot])
+    }
+
+    /// Counts bytes that were sent or received.
+    pub(crate) fn spend(&mut self, now: Instant, throttles: ThrottleSet, bytes: usize) {
+        for throttle in throttles.iter() {
+            let slot = throttle as usize;
+            self.tickets[slot] = self.throttles.limiters.lock()[slot].spend(now, bytes);
+        }
+    }
+
+    /// The first time after `now` at which one of these throttles ends this connection's wait.
+    pub(crate) fn next_turn(&self, now: Instant, throttles: ThrottleSet) -> Option<Instant> {
+        let mut limiters = self.throttles.limiters.lock();
+        let slots = throttles.iter().map(|throttle| throttle as usize);
+        slots
+            .filter_map(|slot| limiters[slot].paid_at(now, self.tickets[slot]))
+            .min()
+    }
+}

@@ -1,0 +1,131 @@
+//! Counts ISR changes and leader elections, from the difference between two metadata images.
+//!
+//! The partition's leader after a change counts it, so the sum over all nodes is the cluster's count.
+//! Absent: changes that cancel out between two images that a slow node sees.
+
+use chronik_controller::{MetadataDelta, MetadataImage, PartitionRegistration};
+use chronik_io::sync::Mutex;
+use chronik_types::NodeId;
+use prometheus_client::metrics::MetricType;
+
+use super::scrape::Scrape;
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(crate) struct PartitionChanges(Mutex<Counts>);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Counts {
+    isr_expands: u64,
+    isr_shrinks: u64,
+    elections: u64,
+    unclean_elections: u64,
+}
+
+impl PartitionChanges {
+    /// Counts the changes of the partitions that `node` leads in `after`.
+    pub(crate) fn count(
+        &self,
+        node: NodeId,
+        [before, after]: [&MetadataImage; 2],
+        delta: &MetadataDelta,
+    ) {
+        let mut counts = self.0.lock();
+        for (id, change) in &delta.topics {
+            let Some((before, after)) = before.topic_by_id(*id).zip(after.topic_by_id(*id)) else {
+                continue;
+            };
+            let partitions = change.partitions.iter();
+            let states =
+                partitions.filter_map(|id| before.partition(*id).zip(after.partition(*id)));
+            for (before, after) in states.filter(|(_, after)| after.leader == Some(node)) {
+                counts.add(before, after);
+            }
+        }
+    }
+
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let counts = *self.0.lock();
+        for (name, help, total) in [
+            (
+                "isr_expands",
+                "Followers that joined the ISR of a partition led by this node.",
+                counts.isr_expands,
+            ),
+            (
+                "isr_shrinks",
+                "Replicas that fell out of the ISR of a partition led by this node.",
+                counts.isr_shrinks,
+            ),
+            (
+                "leader_elections",
+                "Elections, clean or unclean, that made this node a partition's leader.",
+                counts.elections,
+            ),
+            (
+                "unclean_leader_elections",
+                "Unclean elections that made this node a partition's leader.",
+                counts.unclean_elections,
+            ),
+        ] {
+            let family = scrape.family(MetricType::Counter, name, help);
+            family.add(&[], total);
+        }
+    }
+}
+
+impl Counts {
+    fn add(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
+        // A replica that a reassignment removes has not fallen behind.
+        for node in &after.replicas {
+            let (was_in_sync, is_in_sync) = (before.isr.contains(node), after.isr.contains(node));
+            let is_elected = after.leader == Some(*node) && before.leader.is_none();
+            self.isr_expands += u64::from(!was_in_sync && is_in_sync && !is_elected);
+            self.isr_shrinks += u64::from(was_in_sync && !is_in_sync);
+        }
+        let is_unclean = after.unclean_epoch > before.unclean_epoch;
+        self.elections += u64::from(after.leader != before.leader || is_unclean);
+        self.unclean_elections += u64::from(is_unclean);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::LeaderEpoch;
+
+    use super::*;
+
+    fn state(replicas: &[i32], isr: &[i32]) -> PartitionRegistration {
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId::new).collect();
+        PartitionRegistration {
+            replicas: nodes(replicas),
+            isr: nodes(isr),
+            leader: isr.first().copied().map(NodeId::new),
+            ..PartitionRegistration::default()
+        }
+    }
+
+    #[test]
+    fn failovers_reassignments_and_unclean_elections_are_told_apart() {
+        let unclean = PartitionRegistration {
+            unclean_epoch: Some(LeaderEpoch::new(4)),
+            ..state(&[1, 2], &[2])
+        };
+        for (before, after, expected) in [
+            (state(&[1, 2], &[1]), state(&[1, 2], &[1, 2]), [1, 0, 0, 0]),
+            (state(&[1, 2], &[1, 2]), state(&[1, 2], &[2]), [0, 1, 1, 0]),
+            (state(&[2, 1], &[1]), state(&[2], &[2]), [1, 0, 1, 0]),
+            (state(&[1, 2], &[]), unclean, [0, 0, 1, 1]),
+        ] {
+            let mut counts = Counts::default();
+            counts.add(&before, &after);
+            let found = [
+                counts.isr_expands,
+                counts.isr_shrinks,
+                counts.elections,
+                counts.unclean_elections,
+            ];
+            assert_eq!(found, expected, "{before:?} to {after:?}");
+        }
+    }
+}
