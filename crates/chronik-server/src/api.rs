@@ -17,6 +17,7 @@ mod delete_topics;
 mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;
+mod describe_operations;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
@@ -31,7 +32,9 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod metadata;
 mod offset_for_leader_epoch;
+mod operate_cluster;
 mod produce;
+mod raft_voters;
 mod unregister_broker;
 mod update_features;
 
@@ -94,6 +97,10 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<unregister_broker::UnregisterBroker>(),
     Api::of::<list_config_resources::ListConfigResources>(),
     Api::of::<describe_topic_partitions::DescribeTopicPartitions>(),
+    Api::of::<raft_voters::AddRaftVoter>(),
+    Api::of::<raft_voters::RemoveRaftVoter>(),
+    Api::of::<operate_cluster::OperateCluster>(),
+    Api::of::<describe_operations::DescribeOperations>(),
 ];
 
 /// One API: its versions and its handler.

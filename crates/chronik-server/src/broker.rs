@@ -3,8 +3,11 @@
 //! Constructed once, in `node.rs`; nothing in it is filled in later.
 
 pub(crate) mod fetch_session;
+pub(crate) mod node_reports;
+mod operations;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
+pub(crate) mod survey;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

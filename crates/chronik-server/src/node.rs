@@ -59,7 +59,7 @@ use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
 use crate::tasks::retention;
-use crate::tasks::{alter_partition, liveness_probe};
+use crate::tasks::{alter_partition, liveness_probe, moves, vote_offer};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LogOnce;
@@ -285,6 +285,7 @@ impl Node {
             "high watermark checkpoint",
             high_watermarks.keep(Arc::clone(&replicas)),
         );
+        tasks.spawn("moves", moves::run(Arc::clone(&broker), raft.clone()));
         tasks.spawn("replica lag", replicas.watch_deadlines());
         run_beside(&broker, &mut tasks);
         for (endpoint, listener) in broker.config.listeners.iter().zip(listeners) {
@@ -413,10 +414,11 @@ fn controller_of(config: &NodeConfig) -> Controller {
     })
 }
 
-/// Tasks that only this node's own state depends on.
+/// Tasks that need nothing but the broker.
 fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
+    tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });

@@ -89,6 +89,8 @@ pub(crate) enum PeerApiKey {
     Join,
     /// What the leader of the metadata log knows of its quorum.
     DescribeQuorum,
+    /// A node's version, disk and replica sizes.
+    NodeReport,
 }
 
 impl PeerApiKey {
@@ -104,10 +106,11 @@ impl PeerApiKey {
             Self::ReplicaFetch => 10_104,
             Self::Join => 10_105,
             Self::DescribeQuorum => 10_110,
+            Self::NodeReport => 10_120,
         }
     }
 
-    const OWN: [Self; 7] = [
+    const OWN: [Self; 8] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -115,6 +118,7 @@ impl PeerApiKey {
         Self::ReplicaFetch,
         Self::Join,
         Self::DescribeQuorum,
+        Self::NodeReport,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

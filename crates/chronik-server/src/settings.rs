@@ -587,6 +587,24 @@ pub const SETTINGS: &[Setting] = &[
         "Interval between automatic preferred leader elections, in seconds.",
     ),
     plain(
+        "chronik.auto.rebalance",
+        "false",
+        Kind::Bool,
+        "Whether the controller rebalances replicas by itself when a node joins, or has been down for chronik.auto.rebalance.dead.ms.",
+    ),
+    plain(
+        "chronik.auto.rebalance.dead.ms",
+        "900000",
+        Kind::Int(1, i64::MAX),
+        "Time that a node must be down before an automatic rebalance moves its replicas to other nodes, in milliseconds.",
+    ),
+    plain(
+        "chronik.moves.concurrent.max",
+        "32",
+        Kind::Int(1, i32::MAX as i64),
+        "Maximum number of partitions that Chronik's own moves replicate at a time in the whole cluster; the others are queued.",
+    ),
+    plain(
         "chronik.partitions.per.node.max",
         "50000",
         Kind::Int(1, i32::MAX as i64),

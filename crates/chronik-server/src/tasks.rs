@@ -6,5 +6,7 @@ pub(crate) mod alter_partition;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness_probe;
 pub(crate) mod metadata_publisher;
+pub(crate) mod moves;
 pub(crate) mod partition_maintenance;
 pub(crate) mod retention;
+pub(crate) mod vote_offer;

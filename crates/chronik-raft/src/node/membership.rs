@@ -46,13 +46,15 @@ impl RaftNode {
         })
     }
 
-    /// Makes these members the voters. Who voted and is not among them is no member any more.
+    /// Makes these members the voters. A voter that is not among them stays a learner with `retain`,
+    /// and otherwise leaves the quorum.
     pub fn change_voters(
         &self,
         voters: BTreeSet<Member>,
+        retain: bool,
     ) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
-            let changed = self.inner.raft.change_membership(voters, false);
+            let changed = self.inner.raft.change_membership(voters, retain);
             refused(self.seeded(changed).await)
         })
     }

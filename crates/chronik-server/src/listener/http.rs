@@ -1,9 +1,10 @@
-//! `/livez`, `/readyz`, `/metrics` and `/groups`.
+//! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics` and `/groups`.
 //!
 //! Open before anything else, so that a long recovery does not look like a dead process.
 //! Absent: anything that changes state.
 
 mod metrics;
+mod readiness;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,6 +38,10 @@ pub(crate) fn router(pages: Pages) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        .route("/can-restart", get(readiness::can_restart))
+        .route("/can-restart/{node}", get(readiness::can_restart))
+        .route("/caught-up", get(readiness::caught_up))
+        .route("/caught-up/{node}", get(readiness::caught_up))
         .route("/metrics", get(metrics))
         .route("/groups", get(groups))
         .route("/groups/{group}", get(group))

@@ -19,6 +19,7 @@ use chronik_raft::{Member, RaftNode};
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
+use crate::broker::node_reports;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client;
 use crate::metadata::controller_runtime::ControllerQueue;
@@ -319,10 +320,18 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             let broker_epoch = BrokerEpoch::new(broker_epoch);
             services.sessions.heard(node, broker_epoch, now);
             let image = services.raft.image().borrow().clone();
-            Ok(match membership::is_replaced(&image, node, broker_epoch) {
-                true => controller_client::REPLACED,
-                false => Bytes::new(),
-            })
+            let is_removed = image.is_removed(node, peer.member.directory_id);
+            Ok(
+                match is_removed || membership::is_replaced(&image, node, broker_epoch) {
+                    true => controller_client::REPLACED,
+                    false => Bytes::new(),
+                },
+            )
+        }
+        Some(PeerApiKey::NodeReport) => {
+            let image = services.raft.image().borrow().clone();
+            let report = node_reports::answer(&services.replicas, &image, body);
+            report.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Join) => {
             let joined = membership::answer_join(&services.raft, &services.peers, body);

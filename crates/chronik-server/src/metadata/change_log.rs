@@ -44,6 +44,11 @@ enum Change {
         topics: String,
         partitions: usize,
     },
+    OperationAccepted {
+        operation: &'static str,
+        node: Option<i32>,
+        moves: usize,
+    },
     ConfigChanged {
         resource: String,
         keys: String,
@@ -94,6 +99,14 @@ impl Changes {
                     replaced: altered.is_some_and(|altered| altered.replace),
                 }
             }),
+            (ControllerRequest::Operate(asked), ControllerResponse::Operate(plan)) => {
+                let accepted = Change::OperationAccepted {
+                    operation: asked.operation.name(),
+                    node: asked.operation.node().map(chronik_types::NodeId::get),
+                    moves: plan.moves.len(),
+                };
+                (vec![accepted], 0)
+            }
             _ => (Vec::new(), 0),
         };
         Self {
@@ -150,6 +163,19 @@ impl Change {
                     topics,
                     partitions,
                     "partition reassignment started"
+                );
+            }
+            Self::OperationAccepted {
+                operation,
+                node,
+                moves,
+            } => {
+                tracing::info!(
+                    event = "operation_accepted",
+                    operation,
+                    node,
+                    moves,
+                    "cluster operation accepted"
                 );
             }
             Self::ConfigChanged {

@@ -52,7 +52,7 @@ impl Duplicate {
 
 /// Stops this process: the controller no longer knows its broker epoch.
 pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
-    let reason = "stale broker epoch: another process has registered with this node.id, or the broker was unregistered";
+    let reason = "stale broker epoch: another process has registered with this node.id, or the broker was unregistered; a removed node can join again with an empty data directory";
     exit.fatal(ExitCode::Replaced, reason).await
 }
 

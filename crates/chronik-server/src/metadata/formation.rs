@@ -610,7 +610,7 @@ pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
             event = "voters_kept",
             listed = list(&config.voters),
             voters = list(&voters),
-            "ignoring chronik.voters: it applies only when a cluster is formed, and this cluster has different voters"
+            "chronik.voters differs from the voters of this cluster; a listed node becomes a voter when it joins, and no voter is removed"
         );
     }
     if config.form_with_majority {

@@ -7,7 +7,9 @@
 //! The leader makes one change at a time and looks again. A change that an earlier leader began is
 //! finished first: in between two majorities are needed. Keeps I4: a wiped disk is another member, so
 //! it never votes for what the old one had.
-//! Absent: learners that become voters of their own, and removal of nodes.
+//! `voters` adds the changes that operators ask for.
+
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +36,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// How long a learner that is not heard may take to register before it counts as gone: its node has
 /// another directory, or was removed.
 const REGISTER_MAX: Duration = Duration::from_secs(60);
+/// A removed node stays a learner for this long, so that it learns of its removal if it is running.
+const REMOVED_MAX: Duration = Duration::from_secs(1);
 /// Longer than any change takes while there is a quorum.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
@@ -119,6 +123,9 @@ pub(crate) async fn answer_join(
     let image = Arc::clone(&raft.image().borrow());
     let is_over = |broker_epoch| is_replaced(&image, join.member.node_id, broker_epoch);
     let is_member = quorum.members.iter().any(|m| m.member == join.member);
+    if image.is_removed(join.member.node_id, join.member.directory_id) && leadership.is_local {
+        return Ok(Joined::Replaced.encode());
+    }
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
         // Voters that have moved together have no leader until their votes reach each other.
         if is_member && !join.broker_epoch.is_some_and(is_over) {
@@ -188,7 +195,9 @@ enum Change {
     Voters(BTreeSet<Member>),
     /// A directory that its node does not have any more.
     Forget(Member),
-    /// A learner that is to vote has yet to catch up.
+    /// This voter is to lead the metadata log.
+    HandOver(Member),
+    /// A change waits for a member to catch up or to respond.
     NotYet,
 }
 
@@ -248,27 +257,45 @@ pub(crate) async fn run(
                 others.insert(member, known.get(&member).copied().unwrap_or(now));
             }
         }
+        let is_removed = |member: &Member| image.is_removed(member.node_id, member.directory_id);
+        let is_serving = |member: &Member| {
+            image.is_active(member.node_id)
+                && directory(member.node_id) == Some(member.directory_id)
+        };
         let is_gone = |member: &Member| {
             let since = others.get(member);
+            if is_removed(member) {
+                return since.is_some_and(|since| now.since(*since) >= REMOVED_MAX);
+            }
             let progress = quorum.members.iter().find(|m| m.member == *member);
             let heard = progress.and_then(|progress| progress.heard_ago);
             since.is_some_and(|since| now.since(*since) >= REGISTER_MAX)
                 && heard.is_none_or(|ago| ago >= REGISTER_MAX)
         };
-        let change = is_local.then(|| next_change(&quorum, &directory, &is_gone));
+        let change = is_local.then(|| {
+            let intent = |node| image.node_intent(node);
+            next_change(&quorum, &directory, &is_gone)
+                .or_else(|| voters::next_change(&quorum, &intent, &is_serving))
+        });
         if let Some(change) = change.flatten() {
-            if let Err(error) = carry_out(&raft, &change).await {
+            let is_broker =
+                |member: &Member| directory(member.node_id) == Some(member.directory_id);
+            if let Err(error) = carry_out(&raft, &change, is_broker).await {
                 tracing::warn!(event = "members_not_changed", %error, "cannot change the members of the metadata quorum; retrying");
             }
-            if matches!(change, Change::NotYet) {
+            if matches!(change, Change::NotYet | Change::HandOver(_)) {
                 clock.sleep_until(clock.now() + AGAIN).await;
             }
             continue;
         }
+        let wait = match others.keys().any(is_removed) {
+            true => REMOVED_MAX,
+            false => REGISTER_MAX,
+        };
         let changed = tokio::select! {
             changed = leadership.changed() => changed,
             changed = images.changed() => changed,
-            () = clock.sleep_until(now + REGISTER_MAX), if !others.is_empty() => Ok(()),
+            () = clock.sleep_until(now + wait), if !others.is_empty() => Ok(()),
         };
         if changed.is_err() {
             // The node is ending.
@@ -277,11 +304,19 @@ pub(crate) async fn run(
     }
 }
 
-async fn carry_out(raft: &RaftNode, change: &Change) -> Result<(), MembershipError> {
+/// A member that loses its vote stays a learner if it `is_broker`.
+async fn carry_out(
+    raft: &RaftNode,
+    change: &Change,
+    is_broker: impl Fn(&Member) -> bool,
+) -> Result<(), MembershipError> {
     let changed = async {
         match change {
             Change::Voters(voters) => {
-                raft.change_voters(voters.clone()).await?;
+                let mut members = raft.metrics().members.into_iter();
+                let retain =
+                    members.any(|m| m.voter && !voters.contains(&m.member) && is_broker(&m.member));
+                raft.change_voters(voters.clone(), retain).await?;
                 let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
                 tracing::info!(
                     event = "voters_changed",
@@ -293,6 +328,7 @@ async fn carry_out(raft: &RaftNode, change: &Change) -> Result<(), MembershipErr
                 raft.remove_learner(*member).await?;
                 tracing::info!(event = "member_forgotten", %member, "removed a replaced or unregistered member from the metadata quorum");
             }
+            Change::HandOver(heir) => raft.transfer_leadership(*heir).await,
             Change::NotYet => {}
         }
         Ok(())
@@ -321,7 +357,7 @@ mod tests {
         DirectoryId::new(Uuid::from_bytes([id; 16]))
     }
 
-    fn member(node: i32, id: u8) -> Member {
+    pub(super) fn member(node: i32, id: u8) -> Member {
         Member {
             node_id: NodeId::new(node),
             directory_id: directory(id),
@@ -329,7 +365,7 @@ mod tests {
     }
 
     /// Members as node, directory, whether it votes, and what it has of 1,000 entries.
-    fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
+    pub(super) fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
         let members = members
             .iter()
             .map(|(node, id, voter, matched)| MemberProgress {

@@ -33,6 +33,9 @@ pub(crate) const UNHEARD_MAX: Duration = Duration::from_secs(3);
 /// How long after a failure a leader that stays is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// Between two looks at a change of voters in progress.
+const VOTE_POLL: Duration = Duration::from_millis(20);
+
 /// The quorum as its leader tells it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Quorum {
@@ -193,6 +196,25 @@ impl QuorumClient {
     pub(crate) fn voters(&self) -> BTreeSet<Member> {
         let members = self.raft.metrics().members.into_iter();
         members.filter(|m| m.voter).map(|m| m.member).collect()
+    }
+
+    /// Returns once a committed membership has this node as a voter, or no longer has it as one.
+    pub(crate) async fn wait_for_vote(&self, node: NodeId, votes: bool) {
+        let is_done = |state: &QuorumState| {
+            let mut members = state.members.iter();
+            state.unfinished.is_none()
+                && members.any(|m| m.voter && m.member.node_id == node) == votes
+        };
+        // The end of this node's log when the change was first seen in it.
+        let mut seen_at = None;
+        loop {
+            let state = self.raft.metrics();
+            seen_at = seen_at.or(state.last_log).filter(|_| is_done(&state));
+            if seen_at.is_some() && state.applied >= seen_at {
+                return;
+            }
+            tokio::time::sleep(VOTE_POLL).await;
+        }
     }
 
     /// How current an image of this node is.

@@ -43,6 +43,17 @@ pub(crate) struct ReplicationRates {
     pub(crate) moves: Option<u64>,
 }
 
+/// What the controller's cluster operations obey.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct MoveSettings {
+    /// `chronik.moves.concurrent.max`
+    pub(crate) concurrent_max: u32,
+    /// `chronik.auto.rebalance`
+    pub(crate) auto_rebalance: bool,
+    /// `chronik.auto.rebalance.dead.ms`
+    pub(crate) dead_after: Duration,
+}
+
 /// See the module's documentation.
 #[derive(Clone, Copy)]
 pub(crate) struct BrokerSettings<'a> {
@@ -100,6 +111,28 @@ impl<'a> BrokerSettings<'a> {
             leader: rate("leader.replication.throttled.rate"),
             follower: rate("follower.replication.throttled.rate"),
             moves: rate("chronik.moves.bytes.per.second").filter(|rate| *rate > 0),
+        }
+    }
+
+    /// The settings of cluster operations. A value that an older release stored without checking it
+    /// is skipped.
+    pub(crate) fn moves(self) -> MoveSettings {
+        /// About ten years: longer times cannot be added to an instant.
+        const DEAD_MS_MAX: u64 = 10 * 365 * 86_400_000;
+        let values = |name| self.given(name).chain(self.default(name));
+        let positive = |name| {
+            let mut numbers = values(name).filter_map(|found| found.value.trim().parse().ok());
+            numbers.find(|number: &u64| *number > 0).unwrap_or(1)
+        };
+        let auto = values("chronik.auto.rebalance").next();
+        MoveSettings {
+            concurrent_max: u32::try_from(positive("chronik.moves.concurrent.max"))
+                .unwrap_or(u32::MAX),
+            auto_rebalance: auto
+                .is_some_and(|found| found.value.trim().eq_ignore_ascii_case("true")),
+            dead_after: Duration::from_millis(
+                positive("chronik.auto.rebalance.dead.ms").min(DEAD_MS_MAX),
+            ),
         }
     }
 

@@ -88,7 +88,7 @@ fn heading(name: &str) -> &'static str {
         CLUSTER
     } else if starts(&["replica.", "broker.", "chronik.quorum.", "min.insync."])
         || name.contains("leader.")
-        || starts(&["follower.", "chronik.moves."])
+        || starts(&["follower.", "chronik.moves.", "chronik.auto."])
     {
         REPLICATION
     } else if starts(&["group.", "offset"]) {

@@ -54,6 +54,13 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
     );
     let help = "1 on the active controller, else 0.";
     scrape.gauge("active_controller", help, u64::from(is_controller));
+    let controlled = is_controller.then(|| node.image());
+    let help = "Moves of cluster operations that are queued or running; 0 on all nodes but the controller.";
+    let planned = controlled.as_ref().map(|image| image.planned_move_count());
+    scrape.gauge("moves_planned", help, planned.unwrap_or(0));
+    let help = "Nodes that are drained or being drained; 0 on all nodes but the controller.";
+    let draining = controlled.map(|image| image.draining_nodes().count());
+    scrape.gauge("nodes_draining", help, draining.unwrap_or(0));
 
     let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
     for partition in &partitions {

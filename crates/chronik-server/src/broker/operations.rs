@@ -1,0 +1,93 @@
+//! Submits a cluster operation to the controller, together with the disk usage that its plan needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    ApiError, ControllerRequest, ControllerResponse, MetadataImage, Operate, Operation, Plan,
+    Usage, check_operations_level,
+};
+use chronik_types::ErrorCode;
+
+use super::Broker;
+use super::node_reports::{Scope, reports};
+use crate::telemetry::health::Stage;
+
+/// How long a node may take to report the sizes of all its replicas.
+const REPORT_MAX: Duration = Duration::from_secs(3);
+
+impl Broker {
+    /// Returns once the controller has recorded the operation and this node has applied it; for a
+    /// change of voters, once the change is complete.
+    pub(crate) async fn operate(
+        self: &Arc<Self>,
+        operation: Operation,
+        dry_run: bool,
+        timeout_ms: i32,
+    ) -> Plan {
+        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        let mut waits_for = "the controller did not respond; it needs a majority of the voters";
+        let done = async {
+            self.health.reached(Stage::Ready).await;
+            if check_operations_level(&self.image()).is_err() {
+                // The level may have been finalised through another node a moment ago.
+                self.wait_for_read_barrier().await;
+            }
+            // An older controller could not decode the request.
+            check_operations_level(&self.image())?;
+            let usage = match operation.moves_data() {
+                true => self.usage(&self.image()).await?,
+                false => Usage::default(),
+            };
+            let vote = match operation {
+                Operation::AddVoter(node) => Some((node, true)),
+                Operation::RemoveVoter(node) => Some((node, false)),
+                _ => None,
+            };
+            let request = ControllerRequest::Operate(Operate {
+                operation,
+                usage,
+                dry_run,
+            });
+            let ControllerResponse::Operate(plan) = self.submit(request, i32::MAX).await? else {
+                unreachable!("the controller's response has the type of its request")
+            };
+            if let Some((node, votes)) = vote.filter(|_| !dry_run && plan.refusal.is_none()) {
+                waits_for = "the change of voters is recorded but not complete; it needs the node \
+                             to be caught up, and a majority of the new voters to be running";
+                self.quorum.wait_for_vote(node, votes).await;
+            }
+            Ok::<_, ApiError>(plan)
+        };
+        match tokio::time::timeout(timeout, done).await {
+            Ok(result) => result.unwrap_or_else(Plan::from),
+            Err(_) => ApiError::new(
+                ErrorCode::RequestTimedOut,
+                format!("Timed out: {waits_for}."),
+            )
+            .into(),
+        }
+    }
+
+    /// The disks of all running nodes, and the size of each partition's largest replica.
+    async fn usage(&self, image: &MetadataImage) -> Result<Usage, ApiError> {
+        let answers = self.node_reports(image, Scope::All, REPORT_MAX).await;
+        let mut active = image.brokers().filter(|b| b.is_active() && reports(b));
+        if let Some(silent) = active.find(|broker| !answers.contains_key(&broker.node)) {
+            return Err(ApiError::new(
+                ErrorCode::RequestTimedOut,
+                format!("Node {} did not report its disk usage.", silent.node),
+            ));
+        }
+        let mut usage = Usage::default();
+        for report in answers.into_values() {
+            usage.disks.extend(report.usage.disks);
+            for (partition, bytes) in report.usage.sizes {
+                let size = usage.sizes.entry(partition).or_default();
+                *size = bytes.max(*size);
+            }
+        }
+        usage.sizes.retain(|_, bytes| *bytes > 0);
+        Ok(usage)
+    }
+}

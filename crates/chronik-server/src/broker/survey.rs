@@ -1,0 +1,104 @@
+//! The state of the nodes and moves, from current metadata and from what the nodes report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{MetadataImage, TopicImage};
+use chronik_types::{NodeId, PartitionId};
+
+use super::Broker;
+use super::node_reports::{NodeReport, Scope, reports};
+
+/// A node that takes longer to report counts as down.
+const REPORT_MAX: Duration = Duration::from_secs(1);
+/// How long the controller may take to confirm that the metadata is current.
+const BARRIER_MAX: Duration = Duration::from_secs(2);
+
+const NO_CONTROLLER: &str = "no controller confirms that the metadata is current";
+
+pub(crate) struct Survey {
+    pub(crate) image: Arc<MetadataImage>,
+    /// Whether the controller has confirmed that the image has all committed changes.
+    pub(crate) is_current: bool,
+    pub(crate) voters: BTreeSet<NodeId>,
+    reports: BTreeMap<NodeId, NodeReport>,
+}
+
+impl Survey {
+    pub(crate) async fn take(node: &Arc<Broker>, scope: Scope) -> Self {
+        let barrier = tokio::time::timeout(BARRIER_MAX, node.wait_for_read_barrier());
+        let is_current = barrier.await.unwrap_or(false);
+        let image = node.image();
+        Self {
+            reports: node.node_reports(&image, scope, REPORT_MAX).await,
+            voters: node.quorum.voters().iter().map(|m| m.node_id).collect(),
+            is_current,
+            image,
+        }
+    }
+
+    /// The registered brokers, the voters, and unregistered nodes that are being removed.
+    pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
+        let brokers = self.image.brokers().map(|broker| broker.node);
+        let others = self
+            .voters
+            .iter()
+            .copied()
+            .chain(self.image.draining_nodes());
+        brokers.chain(others).collect()
+    }
+
+    pub(crate) fn version(&self, node: NodeId) -> Option<&str> {
+        Some(&self.reports.get(&node)?.version)
+    }
+
+    /// Whether a node is active and, if it is new enough to report, has done so.
+    fn is_up(&self, node: NodeId) -> bool {
+        self.image.broker(node).is_some_and(|broker| {
+            broker.is_active() && (self.reports.contains_key(&node) || !reports(broker))
+        })
+    }
+
+    /// Why the node must not be stopped now.
+    pub(crate) fn restart_blockers(&self, node: NodeId) -> Vec<String> {
+        let is_up = |other| self.is_up(other);
+        let mut blockers = self.image.restart_blockers(node, &self.voters, &is_up);
+        blockers.extend((!self.is_current).then(|| NO_CONTROLLER.to_owned()));
+        blockers
+    }
+
+    /// Why the node does not count as caught up.
+    pub(crate) fn catch_up_blockers(&self, node: NodeId) -> Vec<String> {
+        let lagging = self.image.out_of_sync_replicas(node);
+        let blockers = [
+            (!self.is_current).then(|| NO_CONTROLLER.to_owned()),
+            (!self.is_up(node)).then(|| format!("node {node} is not active")),
+            (lagging > 0).then(|| format!("{lagging} replica(s) are not in the ISR")),
+        ];
+        blockers.into_iter().flatten().collect()
+    }
+
+    /// The bytes that a partition's move has to copy, and those that it has copied.
+    pub(crate) fn progress(&self, topic: &TopicImage, id: PartitionId) -> (u64, u64) {
+        let Some(state) = topic.partition(id) else {
+            return (0, 0);
+        };
+        let size_on = |node: &NodeId| {
+            let sizes = &self.reports.get(node)?.usage.sizes;
+            sizes.get(&(topic.id, id)).copied()
+        };
+        let size = state.leader.as_ref().and_then(size_on);
+        let size = size.or_else(|| state.isr.iter().filter_map(size_on).max());
+        let (size, former) = (size.unwrap_or(0), state.former_replicas());
+        let target = self.image.final_replicas(topic.id, id, state);
+        let new = target.iter().filter(|node| !former.contains(node));
+        new.fold((0, 0), |(total, copied), node| {
+            let held = match state.isr.contains(node) {
+                true => size,
+                false => size_on(node).unwrap_or(0).min(size),
+            };
+            (total + size, copied + held)
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! `/can-restart` and `/caught-up`: probes for rolling restarts, about this node or the one named.
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use chronik_types::NodeId;
+
+use super::Pages;
+use crate::broker::node_reports::Scope;
+use crate::broker::survey::Survey;
+use crate::telemetry::health::Stage;
+
+type Answer = (StatusCode, String);
+
+pub(super) async fn can_restart(State(pages): State<Pages>, id: Option<Path<i32>>) -> Answer {
+    answer(&pages, id, Survey::restart_blockers).await
+}
+
+pub(super) async fn caught_up(State(pages): State<Pages>, id: Option<Path<i32>>) -> Answer {
+    answer(&pages, id, Survey::catch_up_blockers).await
+}
+
+async fn answer(
+    pages: &Pages,
+    id: Option<Path<i32>>,
+    blockers: fn(&Survey, NodeId) -> Vec<String>,
+) -> Answer {
+    let stage = pages.health.stage();
+    // Until then the metadata describes this node's previous process.
+    let Some(node) = pages.node.get().filter(|_| stage == Stage::Ready) else {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("no: {stage}\n"));
+    };
+    let asked = id.map_or(node.config.node_id, |Path(id)| NodeId::new(id));
+    let survey = Survey::take(node, Scope::None).await;
+    if !survey.nodes().contains(&asked) {
+        let text = format!("node {asked} is not part of the cluster\n");
+        return (StatusCode::NOT_FOUND, text);
+    }
+    let blockers = blockers(&survey, asked);
+    match blockers.is_empty() {
+        true => (StatusCode::OK, "yes\n".to_owned()),
+        false => {
+            let text = format!("no: {}\n", blockers.join("; "));
+            (StatusCode::SERVICE_UNAVAILABLE, text)
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Which change brings the voters closer to what operators have asked for.
+//!
+//! One node changes at a time, additions first. A change is made only while the voters that it leads to
+//! have a majority that responds. The leader hands its leadership over before it loses its vote, and when
+//! it is in maintenance.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_controller::NodeIntent;
+use chronik_raft::{Member, MemberProgress, QuorumState};
+use chronik_types::NodeId;
+
+use super::{BEHIND_MAX, Change};
+
+/// A member that has been silent for longer does not count towards a majority.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// `is_serving` says whether a member is the directory of an active broker.
+pub(super) fn next_change(
+    quorum: &QuorumState,
+    intent: &dyn Fn(NodeId) -> NodeIntent,
+    is_serving: &dyn Fn(&Member) -> bool,
+) -> Option<Change> {
+    let leader = quorum.leadership.leader?;
+    let last = quorum.last_log.map_or(0, |index| index.get());
+    let is_current = |m: &&MemberProgress| {
+        m.heard_ago.is_some_and(|ago| ago <= SILENCE_MAX)
+            && m.matched
+                .is_some_and(|index| index.get() + BEHIND_MAX >= last)
+    };
+    let members = || quorum.members.iter();
+    let voters: BTreeSet<_> = members().filter(|m| m.voter).map(|m| m.member).collect();
+    let if_safe = |voters: BTreeSet<Member>| {
+        let current = members()
+            .filter(|m| voters.contains(&m.member))
+            .filter(is_current);
+        (current.count() * 2 > voters.len()).then_some(Change::Voters(voters))
+    };
+    let vote = |member: &Member| intent(member.node_id).vote;
+    // A new directory of a voter takes over that vote instead.
+    let is_new = |member: &Member| voters.iter().all(|voter| voter.node_id != member.node_id);
+    let mut to_add = members()
+        .filter(|m| vote(&m.member) == Some(true) && is_new(&m.member) && is_serving(&m.member))
+        .peekable();
+    let to_remove = || voters.iter().filter(|voter| vote(voter) == Some(false));
+    let leader_leaves = vote(&leader) == Some(false);
+    let should_hand_over = leader_leaves || intent(leader.node_id).maintenance;
+    let is_pending = to_add.peek().is_some() || to_remove().next().is_some() || should_hand_over;
+
+    let added = to_add
+        .filter(is_current)
+        .find_map(|new| if_safe(voters.iter().copied().chain([new.member]).collect()));
+    let removed = || {
+        let mut others = to_remove().filter(|voter| **voter != leader);
+        others.find_map(|old| if_safe(voters.iter().copied().filter(|v| v != old).collect()))
+    };
+    let handed_over = || {
+        let heirs = members().filter(is_current).filter(|m| {
+            let is_rested = leader_leaves || !intent(m.member.node_id).maintenance;
+            let stays = m.voter && vote(&m.member) != Some(false);
+            should_hand_over && m.member != leader && stays && is_rested && is_serving(&m.member)
+        });
+        let heir = heirs.max_by_key(|m| (!intent(m.member.node_id).maintenance, m.matched));
+        heir.map(|heir| Change::HandOver(heir.member))
+    };
+    let waiting = is_pending.then_some(Change::NotYet);
+    added.or_else(removed).or_else(handed_over).or(waiting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{member, quorum};
+    use super::*;
+
+    /// Node 1 leads; members are node, whether it votes, whether it responds, and the vote asked for.
+    fn change(members: &[(i32, bool, bool, Option<bool>)], maintenance: i32) -> Option<Change> {
+        let rows: Vec<_> = members
+            .iter()
+            .map(|m| (m.0, m.0 as u8, m.1, 1_000))
+            .collect();
+        let mut state = quorum(&rows);
+        state.leadership.leader = Some(member(1, 1));
+        for (progress, row) in state.members.iter_mut().zip(members) {
+            progress.heard_ago = row.2.then_some(Duration::ZERO);
+        }
+        let intent = |node: NodeId| NodeIntent {
+            vote: members.iter().find(|m| m.0 == node.get()).unwrap().3,
+            maintenance: node.get() == maintenance,
+            ..NodeIntent::default()
+        };
+        next_change(&state, &intent, &|_| true)
+    }
+
+    fn voters(ids: &[i32]) -> Option<Change> {
+        Some(Change::Voters(
+            ids.iter().map(|id| member(*id, *id as u8)).collect(),
+        ))
+    }
+
+    #[test]
+    fn voters_change_one_at_a_time_and_only_towards_a_responding_majority() {
+        let (leader, yes, no) = ((1, true, true, None), Some(true), Some(false));
+        assert_eq!(change(&[leader, (2, false, true, None)], 0), None);
+        let two_wanted = [leader, (2, false, false, yes), (3, false, true, yes)];
+        assert_eq!(change(&two_wanted, 0), voters(&[1, 3]));
+        assert_eq!(change(&two_wanted[..2], 0), Some(Change::NotYet));
+        let dead_stays = [leader, (2, true, true, no), (3, true, false, None)];
+        assert_eq!(change(&dead_stays, 0), Some(Change::NotYet));
+        let dead_goes = [leader, (2, true, true, no), (3, true, false, no)];
+        assert_eq!(change(&dead_goes, 0), voters(&[1, 2]));
+    }
+
+    #[test]
+    fn the_leader_hands_over_before_it_loses_its_vote_and_in_maintenance() {
+        let others = [(2, true, false, None), (3, true, true, None)];
+        let to_three = Some(Change::HandOver(member(3, 3)));
+        let with = |vote| [(1, true, true, vote), others[0], others[1]];
+        assert_eq!(change(&with(Some(false)), 3), to_three);
+        assert_eq!(change(&with(None), 1), to_three);
+        assert_eq!(change(&with(None), 3), None);
+    }
+}

@@ -1,0 +1,170 @@
+//! Drives cluster operations on the active controller: asks it for the next step of the planned moves
+//! whenever the metadata changes, plans again for replicas left on draining nodes, and starts automatic
+//! rebalances. No timer runs while there is nothing to do.
+
+mod auto_rebalance;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{ControllerRequest, ControllerResponse, Drain, MetadataImage, Operation};
+use chronik_raft::{Leadership, RaftNode};
+use chronik_types::{ChronikVersion, Instant};
+use tokio::sync::watch;
+
+use self::auto_rebalance::{AutoRebalance, Nodes};
+use crate::broker::Broker;
+use crate::settings::broker::{BrokerSettings, MoveSettings};
+
+/// A pending step is tried again after this time even if the metadata has not changed.
+const STEP_RETRY: Duration = Duration::from_millis(250);
+/// Between two attempts to plan.
+const PLAN_RETRY: Duration = Duration::from_secs(2);
+/// For an operation that this task submits.
+const OPERATION_TIMEOUT_MS: i32 = 10_000;
+
+/// Runs for ever.
+pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
+    let watch = || Watch::new(&node, &raft);
+    tokio::join!(
+        advance(watch()),
+        continue_drains(watch()),
+        rebalance(watch())
+    );
+}
+
+/// Follows the metadata and the quorum's leadership.
+struct Watch<'a> {
+    node: &'a Arc<Broker>,
+    images: watch::Receiver<Arc<MetadataImage>>,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl<'a> Watch<'a> {
+    fn new(node: &'a Arc<Broker>, raft: &RaftNode) -> Self {
+        Self {
+            node,
+            images: node.image.clone(),
+            leadership: raft.leadership(),
+        }
+    }
+
+    /// The image, if this node is the controller of a cluster that has operations.
+    fn controlled(&mut self) -> Option<Arc<MetadataImage>> {
+        let image = Arc::clone(&self.images.borrow_and_update());
+        let is_local = self.leadership.borrow_and_update().is_local;
+        (is_local && image.has_level(ChronikVersion::Operations)).then_some(image)
+    }
+
+    fn settings(&self, image: &MetadataImage) -> MoveSettings {
+        let config = &self.node.config;
+        BrokerSettings { image, config }.moves()
+    }
+
+    /// Returns after the next change, or at the deadline.
+    async fn changed(&mut self, deadline: Option<Instant>) {
+        let clock = &self.node.env.clock;
+        let changed = tokio::select! {
+            changed = self.images.changed() => changed,
+            changed = self.leadership.changed() => changed,
+            () = clock.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => Ok(()),
+        };
+        if changed.is_err() {
+            // The node is stopping.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+async fn advance(mut watch: Watch<'_>) {
+    let node = watch.node;
+    loop {
+        let pending = watch.controlled().filter(|image| {
+            let is_removing = image
+                .node_intents()
+                .any(|(_, i)| i.drain == Drain::Removing);
+            is_removing || image.planned_move_count() > 0
+        });
+        let Some(image) = pending else {
+            watch.changed(None).await;
+            continue;
+        };
+        let concurrent_max = watch.settings(&image).concurrent_max;
+        let request = ControllerRequest::AdvanceMoves { concurrent_max };
+        let step = node.submit(request, OPERATION_TIMEOUT_MS).await;
+        if let Ok(ControllerResponse::AdvanceMoves(step)) = step {
+            if step.finished > 0 && node.image().planned_move_count() == 0 {
+                tracing::info!(event = "moves_finished", "all planned moves are complete");
+            }
+            for removed in step.removed {
+                tracing::info!(event = "node_removed", node = %removed, "the node was removed from the cluster");
+            }
+        }
+        watch.changed(Some(node.env.clock.now() + STEP_RETRY)).await;
+    }
+}
+
+async fn continue_drains(mut watch: Watch<'_>) {
+    let node = watch.node;
+    let clock = &node.env.clock;
+    loop {
+        let draining = watch.controlled().filter(|image| {
+            image
+                .draining_nodes()
+                .any(|node| image.replica_count(node) > 0)
+        });
+        let Some(image) = draining else {
+            watch.changed(None).await;
+            continue;
+        };
+        if image.has_unplanned_drain() {
+            // DescribeOperations reports what still cannot be placed.
+            node.operate(Operation::ContinueDrains, false, OPERATION_TIMEOUT_MS)
+                .await;
+        }
+        clock.sleep_until(clock.now() + PLAN_RETRY).await;
+    }
+}
+
+async fn rebalance(mut watch: Watch<'_>) {
+    let node = watch.node;
+    let clock = &node.env.clock;
+    let mut auto = AutoRebalance::default();
+    loop {
+        let controlled = watch.controlled();
+        let Some(image) = controlled.filter(|image| watch.settings(image).auto_rebalance) else {
+            auto = AutoRebalance::default();
+            watch.changed(None).await;
+            continue;
+        };
+        let nodes: Nodes = image
+            .brokers()
+            .filter(|broker| image.node_intent(broker.node).takes_replicas())
+            .map(|broker| (broker.node, broker.is_active()))
+            .collect();
+        let due = auto.due(&nodes, watch.settings(&image).dead_after, clock.now());
+        if due.is_none_or(|due| due > clock.now()) {
+            watch.changed(due).await;
+            continue;
+        }
+        let dead = nodes.iter().filter(|(_, is_active)| !**is_active);
+        let dead = dead.map(|(node, _)| *node).collect();
+        let plan = node
+            .operate(Operation::Rebalance { dead }, false, OPERATION_TIMEOUT_MS)
+            .await;
+        if plan.refusal.is_some() {
+            // Another operation is in progress, or a node did not report.
+            clock.sleep_until(clock.now() + PLAN_RETRY).await;
+            continue;
+        }
+        auto.accepted(nodes);
+        if !plan.moves.is_empty() {
+            tracing::info!(
+                event = "auto_rebalance_started",
+                moves = plan.moves.len(),
+                unplaced = plan.unplaced.len(),
+                "rebalancing because the set of nodes has changed"
+            );
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! When `chronik.auto.rebalance` starts a rebalance: after the set of nodes has changed and then stayed
+//! the same for a moment. A restart is no change. A node that is down counts as gone only after a set
+//! time, and nothing starts while that time runs.
+//!
+//! A new controller does not know what its predecessor did, so it rebalances once; that moves nothing
+//! in a balanced cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_types::{Instant, NodeId};
+
+/// Nodes that join together are filled by one rebalance.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// The nodes that take replicas, each with whether it is active.
+pub(super) type Nodes = BTreeMap<NodeId, bool>;
+
+#[derive(Default)]
+pub(super) struct AutoRebalance {
+    /// Each node's state, and since when this controller has seen it so.
+    seen: BTreeMap<NodeId, (bool, Instant)>,
+    balanced_for: Option<Nodes>,
+}
+
+impl AutoRebalance {
+    /// When a rebalance is due for these nodes; `None` if one was accepted for them.
+    pub(super) fn due(
+        &mut self,
+        nodes: &Nodes,
+        dead_after: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.seen
+            .retain(|node, (is_active, _)| nodes.get(node) == Some(is_active));
+        for (node, is_active) in nodes {
+            self.seen.entry(*node).or_insert((*is_active, now));
+        }
+        let settled = self
+            .seen
+            .values()
+            .map(|(is_active, since)| match is_active {
+                true => *since + SETTLE,
+                false => *since + dead_after,
+            });
+        settled
+            .max()
+            .filter(|_| self.balanced_for.as_ref() != Some(nodes))
+    }
+
+    pub(super) fn accepted(&mut self, nodes: Nodes) {
+        self.balanced_for = Some(nodes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_join_and_a_long_absence_start_a_rebalance_and_a_restart_does_not() {
+        let at = |second: u64| Instant::from_nanos(second * 1_000_000_000);
+        let nodes = |active: &[bool]| (1..).map(NodeId::new).zip(active.iter().copied()).collect();
+        let (mut auto, dead_after) = (AutoRebalance::default(), Duration::from_secs(60));
+        auto.accepted(nodes(&[true, true]));
+        let mut due = |active: &[bool], second| auto.due(&nodes(active), dead_after, at(second));
+        assert_eq!(due(&[true, true], 0), None);
+        assert_eq!(due(&[true, false], 10), Some(at(70)));
+        assert_eq!(due(&[true, true], 20), None);
+        assert_eq!(due(&[true, true, true], 30), Some(at(33)));
+        assert_eq!(due(&[true, false, true], 31), Some(at(91)));
+        assert_eq!(due(&[true, false, true], 50), Some(at(91)));
+    }
+}

@@ -1,0 +1,39 @@
+//! A node that lists itself in `chronik.voters` and has joined an existing cluster asks to become a voter.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::Operation;
+use chronik_types::ChronikVersion;
+
+use crate::broker::Broker;
+use crate::telemetry::health::Stage;
+
+const RETRY: Duration = Duration::from_secs(1);
+const TIMEOUT_MS: i32 = 5_000;
+
+/// Runs for ever. It offers the vote at most once per process, so a recovery is not undone.
+pub(crate) async fn run(node: Arc<Broker>) {
+    let (me, clock) = (node.config.node_id, &node.env.clock);
+    let is_listed = node.config.voters.iter().any(|voter| voter.node_id == me);
+    if is_listed && node.config.join.is_empty() {
+        node.health.reached(Stage::Ready).await;
+        let mut images = node.image.clone();
+        let has_level = images.wait_for(|image| image.has_level(ChronikVersion::Operations));
+        let has_level = has_level.await.is_ok();
+        while has_level && is_undecided(&node) {
+            node.operate(Operation::OfferVote(me), false, TIMEOUT_MS)
+                .await;
+            clock.sleep_until(clock.now() + RETRY).await;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Whether this node does not vote and no operator has decided whether it should.
+fn is_undecided(node: &Broker) -> bool {
+    let me = node.config.node_id;
+    let intent = node.image().node_intent(me);
+    let votes = node.quorum.voters().iter().any(|voter| voter.node_id == me);
+    !votes && intent.vote.is_none() && intent.takes_replicas()
+}
