@@ -196,7 +196,7 @@ impl CoordinatorShard for GroupShard {
             Request::LeaveGroup(leave) => self.leave(now, &leave, ticket),
             Request::OffsetCommit(commit) => self.commit(now, commit, ticket),
             Request::OffsetFetch(fetch) => self.fetch(fetch, ticket),
-            Request::OffsetDelete(delete) => self.delete_offsets(&delete, ticket),
+            Request::OffsetDelete(delete) => self.delete_offsets(now, &delete, ticket),
             Request::DescribeGroups(ids) => self.describe(&ids, ticket),
             Request::ListGroups(filter) => self.list(&filter, ticket),
             Request::DeleteGroups(ids) => self.delete_groups(ids, ticket),

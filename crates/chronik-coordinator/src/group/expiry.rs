@@ -2,8 +2,8 @@
 //!
 //! Offsets of a group without members expire `offsets.retention.minutes` after it became empty;
 //! of a stable group of consumers, and of a group that only stores offsets, that long after their
-//! commit; never those of topics that consumers subscribe to. A group is looked at when the first
-//! of its offsets can expire, and soon after its members or subscriptions changed.
+//! commit; never those of topics that consumers subscribe to. A group with offsets is checked once in
+//! every `offsets.retention.check.interval.ms`, as in Kafka: retention goes by the wall clock, which can jump.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ impl Group {
             }
             Some(_) => self.expiry_at = None,
         }
-        let (expired, next) = self.expired(sh, now);
+        let expired = self.expired(sh, now);
         let all = expired.len() == self.offsets.len();
         let interval = sh.settings.offsets_retention_check_interval;
         let mut some = 0;
@@ -73,13 +73,18 @@ impl Group {
                 self.look_at_retention(sh, now, wait);
             }
         } else if !all || self.state == GroupState::Empty {
-            let wait = next.map_or(sh.settings.offsets_retention, |next| {
-                let left = next.as_millis().saturating_sub(now.wall.as_millis());
-                Duration::from_millis(u64::try_from(left).unwrap_or(0))
-            });
-            let wait = if all { interval } else { wait.max(interval) };
-            self.look_at_retention(sh, now, wait);
+            self.look_at_retention(sh, now, interval);
         }
+    }
+
+    /// The record that keeps a group until the next retention check although its offsets are deleted,
+    /// as in Kafka. `None` if the group stays without it.
+    pub(crate) fn keeping_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
+        let is_idle = self.state == GroupState::Empty && self.pending.is_empty();
+        (is_idle && !self.stored).then(|| {
+            let (key, value) = Self::first_record(&self.id, now);
+            encoding::group(&key, Some(&value))
+        })
     }
 
     /// The tombstone of the group.
@@ -90,11 +95,10 @@ impl Group {
         encoding::group(&key, None)
     }
 
-    /// What has expired, and when the next offset does.
-    fn expired(&self, sh: &Shared, now: Now) -> (Vec<(String, PartitionId)>, Option<Timestamp>) {
+    /// The offsets that have expired.
+    fn expired(&self, sh: &Shared, now: Now) -> Vec<(String, PartitionId)> {
         let base = self.base();
         let mut expired = Vec::new();
-        let mut next: Option<Timestamp> = None;
         for topic in self.offsets.topics() {
             if matches!(base, Base::Never) || self.is_subscribed_to(topic) {
                 continue;
@@ -103,12 +107,10 @@ impl Group {
                 let expires = expires(&committed, &base, sh.settings.offsets_retention);
                 if expires <= now.wall {
                     expired.push((topic.to_owned(), partition));
-                } else {
-                    next = Some(next.map_or(expires, |next| next.min(expires)));
                 }
             }
         }
-        (expired, next)
+        expired
     }
 
     fn base(&self) -> Base {

@@ -44,7 +44,11 @@ impl GroupShard {
             if let Some(group) = self.groups.get(&job.group) {
                 let old = group.offsets.of(&job.topic);
                 let old = old.filter(|(_, c)| job.is_of_it(c));
+                let mut keeping = group.keeping_record(now);
                 for (partition, _) in old.take(TOMBSTONES_MAX) {
+                    if let Some(record) = keeping.take() {
+                        self.shared.record_if_it_fits(record);
+                    }
                     let key = offsets::key(&job.group, &job.topic, partition);
                     let tombstone = encoding::offset_tombstone(&key);
                     if !self.shared.record_if_it_fits(tombstone) {

@@ -151,7 +151,7 @@ impl GroupShard {
         match appended {
             Ok(()) => {
                 let settings = &self.shared.settings;
-                let soon = settings.offsets_retention;
+                let soon = settings.offsets_retention_check_interval;
                 if let Some(group) = self.groups.get_mut(group) {
                     group.look_at_retention(&mut self.shared, now, soon);
                 }
@@ -189,8 +189,13 @@ impl GroupShard {
         Step::Nothing
     }
 
-    pub(super) fn delete_offsets(&mut self, delete: &OffsetDelete, ticket: Ticket) -> Step {
-        let response = match self.offset_tombstones(delete) {
+    pub(super) fn delete_offsets(
+        &mut self,
+        now: Now,
+        delete: &OffsetDelete,
+        ticket: Ticket,
+    ) -> Step {
+        let response = match self.offset_tombstones(now, delete) {
             Ok(topics) => OffsetDeleteResponse {
                 topics,
                 ..OffsetDeleteResponse::default()
@@ -205,6 +210,7 @@ impl GroupShard {
 
     fn offset_tombstones(
         &mut self,
+        now: Now,
         delete: &OffsetDelete,
     ) -> Result<Vec<OffsetDeleteResponseTopic>, ErrorCode> {
         if delete.group.is_empty() {
@@ -213,6 +219,7 @@ impl GroupShard {
         let group = self.groups.get(&delete.group);
         let group = group.ok_or(ErrorCode::GroupIdNotFound)?;
         group.check_offset_delete()?;
+        let mut keeping = group.keeping_record(now);
         let mut topics = Vec::new();
         for topic in &delete.topics {
             let error = match group.is_subscribed_to(&topic.name) {
@@ -224,6 +231,9 @@ impl GroupShard {
             for partition in asked {
                 let known = group.offsets.has(&topic.name, *partition);
                 if error == ErrorCode::None && known && !self.shared.unwritable {
+                    if let Some(record) = keeping.take() {
+                        self.shared.record(record);
+                    }
                     let key = offsets::key(&delete.group, &topic.name, *partition);
                     self.shared.record(encoding::offset_tombstone(&key));
                 }

@@ -22,6 +22,8 @@ pub(crate) struct Bench {
     pub(crate) shard: GroupShard,
     settings: Settings,
     now_ms: u64,
+    /// How far the wall clock has jumped ahead.
+    pub(crate) wall_jump: Duration,
     pub(crate) log: Vec<Record>,
     /// Bytes of the largest batch that was appended.
     pub(crate) largest_batch: usize,
@@ -116,6 +118,7 @@ impl Bench {
             shard: GroupShard::new(settings.clone()),
             settings,
             now_ms: 1_000,
+            wall_jump: Duration::ZERO,
             log: Vec::new(),
             largest_batch: 0,
             fail: None,
@@ -127,9 +130,10 @@ impl Bench {
     }
 
     pub(crate) fn now(&self) -> Now {
+        let wall_ms = u128::from(self.now_ms) + self.wall_jump.as_millis();
         Now {
             instant: Instant::from_nanos(self.now_ms * 1_000_000),
-            wall: Timestamp::from_millis(WALL_START + i64::try_from(self.now_ms).unwrap()),
+            wall: Timestamp::from_millis(WALL_START + i64::try_from(wall_ms).unwrap()),
         }
     }
 

@@ -37,7 +37,7 @@ fn fetch(
     }
 }
 
-fn delete(bench: &mut Bench, topic: &str) -> (ErrorCode, Option<ErrorCode>) {
+pub(crate) fn delete(bench: &mut Bench, topic: &str) -> (ErrorCode, Option<ErrorCode>) {
     let ticket = bench.ask(Request::OffsetDelete(OffsetDelete {
         group: "g".into(),
         topics: vec![DeleteTopic {
@@ -328,7 +328,7 @@ fn a_partition_that_is_named_twice_is_deleted_once() {
     let before = bench.log.len();
     let ticket = bench.ask(request);
     assert!(matches!(bench.reply(ticket), Reply::OffsetDelete(r) if r.error_code == 0));
-    assert_eq!(bench.log.len(), before + 1);
+    assert_eq!(bench.log.len(), before + 2, "the group and one tombstone");
 }
 
 #[test]

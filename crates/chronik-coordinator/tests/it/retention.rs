@@ -205,10 +205,33 @@ fn a_group_whose_offsets_were_deleted_while_it_had_members_goes_though_it_cannot
 }
 
 #[test]
-fn an_idle_group_asks_for_nothing_until_something_can_expire() {
-    let mut bench = Bench::new();
-    bench.commit(commit("orders", 0, 1));
-    bench.pass(CHECK * 2);
-    let next = bench.shard.next_deadline().unwrap();
-    assert!(next.since(bench.now().instant) > WEEK - CHECK * 3);
+fn offsets_expire_at_the_next_check_after_the_wall_clock_jumps_ahead() {
+    for checks_before in [0, 2] {
+        let mut bench = Bench::new();
+        bench.commit(commit("orders", 0, 1));
+        bench.pass(CHECK * checks_before);
+        bench.wall_jump = WEEK;
+        bench.pass(CHECK);
+        assert_eq!(bench.fetch("orders", 0), -1);
+    }
+}
+
+#[test]
+fn a_group_without_members_outlives_its_last_offset_until_the_next_check() {
+    for is_topic_deleted in [false, true] {
+        let mut bench = Bench::new();
+        bench.commit(commit("orders", 0, 1));
+        if is_topic_deleted {
+            let deleted = [("orders".into(), TopicId::new(Uuid::ZERO))];
+            bench.shard.topics_deleted(bench.now(), &deleted);
+        } else {
+            crate::offsets::delete(&mut bench, "orders");
+        }
+        bench.pass(seconds(1));
+        assert_eq!((bench.fetch("orders", 0), bench.state()), (-1, "Empty"));
+        bench.restart();
+        assert_eq!(bench.state(), "Empty");
+        bench.pass(CHECK);
+        assert_eq!(bench.state(), "Dead");
+    }
 }
