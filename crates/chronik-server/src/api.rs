@@ -48,8 +48,8 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
 use chronik_log::FileRegion;
 use chronik_protocol::{
-    ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Str,
-    decode_request_header, encode_response_around,
+    ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
+    Str, decode_request_header, encode_response_around,
 };
 use chronik_types::Instant;
 
@@ -150,6 +150,8 @@ pub(crate) struct Completed<R> {
     pub(crate) response: R,
     /// For each records field in order: the file region that is sent in its place. May end early.
     pub(crate) regions: Vec<Option<FileRegion>>,
+    /// The frame, if the handler has encoded it. `response` then only supplies the error codes.
+    pub(crate) frame: Option<Result<Rope, EncodeError>>,
     pub(crate) held: Option<Reservation>,
     /// False for a Produce with acks=0. If such a response has an error, the connection is closed.
     pub(crate) is_sent: bool,
@@ -160,6 +162,7 @@ impl<R> From<R> for Completed<R> {
         Self {
             response,
             regions: Vec::new(),
+            frame: None,
             held: None,
             is_sent: true,
         }
@@ -183,6 +186,7 @@ pub(crate) struct Context {
     pub(crate) node: Arc<Broker>,
     pub(crate) connection: Arc<ConnectionInfo>,
     pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
     /// The `client.id` in the request header.
     pub(crate) client_id: Option<Str>,
     /// The size of the request body on the wire.
@@ -315,6 +319,7 @@ pub(crate) async fn admit(
         node,
         connection,
         version,
+        correlation_id: header.correlation_id,
         client_id: header.client_id.clone(),
         body_bytes: header.body.len(),
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
@@ -396,11 +401,15 @@ fn encode<R: Response>(
     let Completed {
         response,
         regions,
+        frame,
         held,
         ..
     } = completed;
     let gaps = regions.iter().map(|gap| gap.as_ref().map(FileRegion::len));
-    let encoded = encode_response_around(correlation_id, version, &response, gaps.collect());
+    let encoded = match frame {
+        Some(frame) => frame.map(|rope| (rope, Vec::new())),
+        None => encode_response_around(correlation_id, version, &response, gaps.collect()),
+    };
     let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
         api_key: R::KEY,
         error,

@@ -60,6 +60,7 @@ pub(crate) struct Broker {
     pub(crate) request_budget: RequestBudget,
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,
+    pub(crate) connection_slots: Budget,
     /// What consumers far behind the end of a log may take of the node.
     pub(crate) cold_reads: ColdReadThrottle,
     pub(crate) disk_space: Arc<DiskSpace>,

@@ -213,6 +213,7 @@ impl Node {
             request_budget: budgets.requests,
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,
+            connection_slots: budgets.connection_slots,
             cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
             disk_space,
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),

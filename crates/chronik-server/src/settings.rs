@@ -385,7 +385,7 @@ pub const SETTINGS: &[Setting] = &[
         "log.segment.bytes",
         "1073741824",
         Kind::Int(MIB, i32::MAX as i64),
-        "Maximum size of a log segment, in bytes (topic override: segment.bytes).",
+        "Maximum size of a log segment, in bytes; capped at a sixteenth of the volume (topic override: segment.bytes).",
     ),
     plain(
         "log.roll.ms",
@@ -421,7 +421,7 @@ pub const SETTINGS: &[Setting] = &[
         "log.cleaner.dedupe.buffer.size",
         "16777216",
         Kind::Int(1024, 1 << 40),
-        "Memory for the log cleaner's offset map, in bytes, allocated only during a compaction. Each key takes 32 bytes; more keys than fit need several passes.",
+        "Memory for the log cleaner's offset map, in bytes, allocated only during a compaction. Each key takes 32 bytes; more keys than fit need several passes. Unless it is set, it is capped at a quarter of the memory budget.",
     ),
     plain(
         "log.cleaner.io.max.bytes.per.second",
@@ -614,7 +614,7 @@ pub const SETTINGS: &[Setting] = &[
         "socket.request.max.bytes",
         "104857600",
         Kind::Int(1024, i32::MAX as i64),
-        "Maximum size of a request, in bytes; requests other than Produce are limited to 8 MiB.",
+        "Maximum size of a request, in bytes; capped at 39% of the memory budget, which is 100 MiB by default.",
     ),
     plain(
         "connections.max.idle.ms",
@@ -626,7 +626,7 @@ pub const SETTINGS: &[Setting] = &[
         "fetch.max.bytes",
         "57671680",
         Kind::Int(1024, i32::MAX as i64),
-        "Maximum size of the records in one fetch response, in bytes.",
+        "Maximum size of the records in one fetch response, in bytes; capped at 8% of the memory budget, which is 20 MiB by default.",
     ),
     plain(
         "max.incremental.fetch.session.cache.slots",
@@ -650,7 +650,7 @@ pub const SETTINGS: &[Setting] = &[
         "offsets.topic.segment.bytes",
         "104857600",
         Kind::Int(MIB, i32::MAX as i64),
-        "Maximum size of a log segment of __consumer_offsets, in bytes.",
+        "Maximum size of a log segment of __consumer_offsets, in bytes; capped at a sixteenth of the volume.",
     ),
     plain(
         "offsets.retention.minutes",
@@ -698,7 +698,7 @@ pub const SETTINGS: &[Setting] = &[
         "chronik.memory.budget.bytes",
         "0",
         Kind::Int(0, i64::MAX),
-        "Memory limit for client requests, responses and connections, in bytes; consumer groups get a separate limit of the same size. 0 means 256 MiB or a quarter of the memory, whichever is smaller.",
+        "Memory limit for client requests, responses and connections, in bytes; consumer groups get a separate limit of the same size. 0 means 256 MiB or a quarter of the memory, whichever is smaller, and lets connections take a sixteenth of the memory above 1 GiB.",
     ),
     plain(
         "chronik.produce.pipeline.max",
@@ -716,7 +716,7 @@ pub const SETTINGS: &[Setting] = &[
         "chronik.journal.file.bytes",
         "134217728",
         Kind::Int(MIB, 1 << 40),
-        "Size of each file of the journal, the write-ahead log shared by all partitions, in bytes.",
+        "Size of each file of the journal, the write-ahead log shared by all partitions, in bytes; capped so that all journal files together take a sixteenth of the volume.",
     ),
     plain(
         "chronik.journal.files.max",
@@ -728,7 +728,7 @@ pub const SETTINGS: &[Setting] = &[
         "chronik.checkpoint.max.bytes",
         "134217728",
         Kind::Int(MIB, 1 << 40),
-        "Journal data that can await a checkpoint under moderate load, in bytes; a larger value lengthens crash recovery.",
+        "Journal data that can await a checkpoint under moderate load, in bytes; a larger value lengthens crash recovery. Capped at a sixteenth of the volume divided by twice chronik.journal.files.max.",
     ),
     plain(
         "chronik.disk.reserve.bytes",

@@ -2,18 +2,17 @@
 //! metrics, and this node's log levels, with where they come from.
 //!
 //! Behaviour: a sensitive value is never shown, and what is in no table counts as sensitive. A
-//! resource that comes again gets the same answer again; asked for other configurations it is
-//! refused.
+//! large response is charged to the memory budget; resources that do not fit get INVALID_REQUEST.
 //! Version notes: v1 synonyms; v3 types and documentation.
 
 mod entries;
-mod size_limit;
+mod frame;
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use chronik_controller::{ApiError, ConfigResource};
-use chronik_protocol::Str;
+use chronik_io::WaitCause;
+use chronik_protocol::EncodeError;
 use chronik_protocol::generated::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -23,10 +22,15 @@ use chronik_protocol::generated::describe_configs_response::{
 use chronik_types::ErrorCode;
 
 use self::entries::{Entries, Wanted};
+use self::frame::FrameBuilder;
 use super::config_resource::{Resource, described, invalid};
-use super::{Context, Handled, Handler, message};
+use super::{Completed, Context, Handled, Handler, message};
 use crate::settings::broker::BrokerSettings;
-use size_limit::SizeLimit;
+
+/// A response up to this size is built without waiting for the memory budget.
+const SMALL_RESPONSE_BYTES: usize = 256 << 10;
+/// Results on the wire. A frame holds twice as much.
+const WIRE_BYTES_MAX: usize = 1 << 30;
 
 pub(super) struct DescribeConfigs;
 
@@ -48,60 +52,121 @@ impl Handler for DescribeConfigs {
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
-        let mut answers = Answers {
-            entries,
-            size_limit: SizeLimit::default(),
-            given: BTreeMap::new(),
-        };
-        let results = request.resources.into_iter().map(|asked| {
-            let found = answers.answer(&asked);
-            result(asked, found)
-        });
-        DescribeConfigsResponse {
-            results: results.collect(),
-            ..DescribeConfigsResponse::default()
+        let mut results = Results::new(&context, &entries, &request.resources);
+        results.extend_while(|frame| frame.wire_bytes() < SMALL_RESPONSE_BYTES);
+        let (budget, env) = (&context.node.reply_budget, &context.node.env);
+        let mut held = None;
+        for bytes in [budget.total() / 16, budget.total() / 4 * 3] {
+            if results.is_complete() {
+                break;
+            }
+            // Starts again, because a request must hold nothing while it waits for the pool.
+            results = Results::new(&context, &entries, &request.resources);
+            drop(held.take());
+            let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
+            held = reserved.await.ok();
+            results.extend_within(bytes).await;
         }
-        .into()
+        if let Some(held) = &mut held {
+            held.shrink_to(results.frame.as_ref().map_or(0, FrameBuilder::memory));
+        }
+        results.refuse_rest();
+        let frame = results.frame;
+        let response = DescribeConfigsResponse {
+            results: results.errors,
+            ..DescribeConfigsResponse::default()
+        };
+        Handled::Now(Completed {
+            frame: Some(frame.map(|frame| frame.finish(context.correlation_id))),
+            held,
+            ..response.into()
+        })
     }
 }
 
 type Found = Result<Vec<DescribeConfigsResourceResult>, ApiError>;
 
-/// The configurations that a resource is asked for.
-type Keys = Option<Vec<Str>>;
-
-/// The answers of one request.
-struct Answers<'a> {
-    entries: Entries<'a>,
-    size_limit: SizeLimit,
-    /// Each resource's first answer, and what it was asked for.
-    given: BTreeMap<Resource, (Keys, Vec<DescribeConfigsResourceResult>)>,
+/// The results of one request.
+struct Results<'a> {
+    entries: &'a Entries<'a>,
+    /// The resources that have no result yet.
+    rest: &'a [DescribeConfigsResource],
+    frame: Result<FrameBuilder, EncodeError>,
+    /// The error codes among the results, for the metrics.
+    errors: Vec<DescribeConfigsResult>,
 }
 
-impl Answers<'_> {
-    fn answer(&mut self, asked: &DescribeConfigsResource) -> Found {
-        if self.size_limit.is_used_up() {
-            return Err(invalid(
-                "Too many configurations for one response; describe fewer resources per request.",
-            ));
+impl<'a> Results<'a> {
+    fn new(
+        context: &Context,
+        entries: &'a Entries<'a>,
+        resources: &'a [DescribeConfigsResource],
+    ) -> Self {
+        Self {
+            entries,
+            rest: resources,
+            frame: Ok(FrameBuilder::new(context.version)),
+            errors: Vec::new(),
         }
-        let own = self.entries.broker.config.node_id;
-        let resource = described(asked.resource_type, &asked.resource_name, own)?;
-        if let Some((keys, configs)) = self.given.get(&resource) {
-            if *keys != asked.configuration_keys {
-                return Err(invalid(
-                    "A resource that appears more than once must list the same configuration keys each time.",
-                ));
-            }
-            self.size_limit.take(configs);
-            return Ok(configs.clone());
+    }
+
+    fn is_complete(&self) -> bool {
+        self.rest.is_empty() || self.frame.is_err()
+    }
+
+    /// Describes resources for as long as `has_space` holds.
+    fn extend_while(&mut self, has_space: impl Fn(&FrameBuilder) -> bool) {
+        while let Some(asked) = self.rest.first()
+            && self.frame.as_ref().is_ok_and(&has_space)
+        {
+            let own = self.entries.broker.config.node_id;
+            let wanted = Wanted::new(asked.configuration_keys.as_deref());
+            let found = described(asked.resource_type, &asked.resource_name, own)
+                .and_then(|resource| describe(self.entries, &resource, &wanted));
+            self.push(found);
         }
-        let wanted = Wanted::new(asked.configuration_keys.as_deref());
-        let configs = describe(&self.entries, &resource, &wanted)?;
-        self.size_limit.take(&configs);
-        let given = (asked.configuration_keys.clone(), configs.clone());
-        self.given.insert(resource, given);
-        Ok(configs)
+    }
+
+    /// Describes resources until they take `memory` bytes, and lets other tasks run in between.
+    async fn extend_within(&mut self, memory: usize) {
+        let fits =
+            |frame: &FrameBuilder| frame.memory() < memory && frame.wire_bytes() < WIRE_BYTES_MAX;
+        while !self.rest.is_empty()
+            && let Ok(frame) = &self.frame
+            && fits(frame)
+        {
+            let pause_at = frame.wire_bytes() + SMALL_RESPONSE_BYTES;
+            self.extend_while(|frame| fits(frame) && frame.wire_bytes() < pause_at);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Only the first refusal has a message, so that the refusals are no larger than the request.
+    fn refuse_rest(&mut self) {
+        let mut first = Some(invalid(
+            "The response exceeds the broker's memory budget; describe fewer resources per request.",
+        ));
+        while !self.is_complete() {
+            let bare = || ApiError::bare(ErrorCode::InvalidRequest);
+            self.push(Err(first.take().unwrap_or_else(bare)));
+        }
+    }
+
+    /// Adds the result of the next resource.
+    fn push(&mut self, found: Found) {
+        let (Some(asked), Ok(frame)) = (self.rest.split_off_first(), &mut self.frame) else {
+            return;
+        };
+        let result = result(asked, found);
+        if let Err(error) = frame.push(&result) {
+            self.frame = Err(error);
+        }
+        if result.error_code != ErrorCode::None.code() {
+            self.errors.push(DescribeConfigsResult {
+                error_code: result.error_code,
+                ..DescribeConfigsResult::default()
+            });
+        }
     }
 }
 
@@ -123,10 +188,10 @@ fn describe(entries: &Entries<'_>, resource: &Resource, wanted: &Wanted<'_>) -> 
     })
 }
 
-fn result(asked: DescribeConfigsResource, found: Found) -> DescribeConfigsResult {
+fn result(asked: &DescribeConfigsResource, found: Found) -> DescribeConfigsResult {
     let mut result = DescribeConfigsResult {
         resource_type: asked.resource_type,
-        resource_name: asked.resource_name,
+        resource_name: asked.resource_name.clone(),
         ..DescribeConfigsResult::default()
     };
     match found {
@@ -145,44 +210,8 @@ mod tests {
     use chronik_controller::MetadataImage;
 
     use super::*;
-    use crate::api::config_resource::BROKER;
     use crate::settings::{NodeConfig, Source};
     use crate::telemetry::log_levels::NoLogLevels;
-
-    #[test]
-    fn a_resource_that_comes_again_gets_its_answer_again_and_no_other() {
-        let image = MetadataImage::default();
-        let config = NodeConfig::resolve([]).expect("has defaults");
-        let entries = Entries {
-            broker: BrokerSettings {
-                image: &image,
-                config: &config,
-            },
-            log_levels: &NoLogLevels,
-            synonyms: true,
-            documentation: true,
-        };
-        let mut answers = Answers {
-            entries,
-            size_limit: SizeLimit::default(),
-            given: BTreeMap::new(),
-        };
-        // Two names of one node.
-        let mut ask = |name: &str, key: &str| {
-            let found = answers.answer(&DescribeConfigsResource {
-                resource_type: BROKER,
-                resource_name: name.into(),
-                configuration_keys: Some(vec![key.into()]),
-            });
-            let found = found
-                .map(|configs: Vec<_>| configs.iter().map(|one| one.name.to_string()).collect());
-            found.map_err(|error| error.code)
-        };
-        let own: Result<Vec<String>, _> = Ok(vec!["node.id".to_owned()]);
-        assert_eq!(ask("1", "node.id"), own);
-        assert_eq!(ask("01", "node.id"), own);
-        assert_eq!(ask("+1", "log.dirs"), Err(ErrorCode::InvalidRequest));
-    }
 
     #[test]
     fn the_clusters_secret_is_told_to_be_there_and_not_what_it_is() {

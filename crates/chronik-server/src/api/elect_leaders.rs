@@ -2,12 +2,14 @@
 //!
 //! Behaviour: null topics mean every partition, and the answer then leaves out those that need no
 //! election. Type 0 wants the preferred replica where that is in sync, type 1 anybody where nobody
-//! leads.
+//! leads. A request for many partitions is sent to the controller in parts.
 //! Version notes: v0 knows type 0 alone; v1 has an error of its own beside those of partitions.
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::{ApiError, ControllerRequest, ControllerResponse, ElectionType};
+use chronik_controller::{
+    ApiError, ControllerRequest, ControllerResponse, ElectionType, MAX_RECORDS_PER_USER_REQUEST,
+};
 use chronik_protocol::generated::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use chronik_protocol::generated::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -15,6 +17,12 @@ use chronik_protocol::generated::elect_leaders_response::{
 use chronik_types::{ErrorCode, PartitionId};
 
 use super::{Context, Handled, Handler, message};
+
+/// Error messages in one response; further partitions get only the code.
+const TEXTS_MAX: usize = 10_000;
+
+/// Partitions by topic.
+type Part = Vec<(String, Vec<PartitionId>)>;
 
 pub(super) struct ElectLeaders;
 
@@ -54,37 +62,68 @@ async fn submit(
     kind: ElectionType,
     request: &ElectLeadersRequest,
 ) -> Result<Vec<ReplicaElectionResult>, ApiError> {
-    let read = |topic: &TopicPartitions| {
-        let partitions = topic.partitions.iter().copied().map(PartitionId::new);
-        (topic.topic.to_string(), partitions.collect())
+    let clock = &context.node.env.clock;
+    let began = clock.now();
+    let parts = match &request.topic_partitions {
+        Some(topics) => split(topics).into_iter().map(Some).collect(),
+        None => vec![None],
     };
-    let asked = request.topic_partitions.as_ref();
-    let elections = ControllerRequest::ElectLeaders(chronik_controller::ElectLeaders {
-        kind,
-        topics: asked.map(|topics| topics.iter().map(read).collect()),
-    });
-    let results = match context.node.submit(elections, request.timeout_ms).await? {
-        ControllerResponse::ElectLeaders(results) => results?,
-        _ => unreachable!("the controller's response has the type of its request"),
-    };
-    let result = |(id, result): (PartitionId, Result<(), ApiError>)| {
-        let error = result.err().unwrap_or(ApiError::bare(ErrorCode::None));
-        PartitionResult {
-            partition_id: id.get(),
-            error_code: error.code.code(),
-            error_message: message(error.message),
+    let mut results: Vec<ReplicaElectionResult> = Vec::new();
+    let mut texts = 0;
+    for topics in parts {
+        let elections = chronik_controller::ElectLeaders { kind, topics };
+        let elections = ControllerRequest::ElectLeaders(elections);
+        let spent_ms = i32::try_from(clock.now().since(began).as_millis()).unwrap_or(i32::MAX);
+        let timeout_ms = request.timeout_ms.saturating_sub(spent_ms);
+        let part = match context.node.submit(elections, timeout_ms).await? {
+            ControllerResponse::ElectLeaders(part) => part?,
+            _ => unreachable!("the controller's response has the type of its request"),
+        };
+        for (name, partitions) in part {
+            let partitions = partitions.into_iter().map(|(id, result)| {
+                let error = result.err().unwrap_or(ApiError::bare(ErrorCode::None));
+                texts += usize::from(error.message.is_some());
+                PartitionResult {
+                    partition_id: id.get(),
+                    error_code: error.code.code(),
+                    error_message: message(error.message.filter(|_| texts <= TEXTS_MAX)),
+                }
+            });
+            match results.last_mut() {
+                Some(last) if *last.topic == *name => last.partition_result.extend(partitions),
+                _ => results.push(ReplicaElectionResult {
+                    topic: name.into(),
+                    partition_result: partitions.collect(),
+                }),
+            }
         }
-    };
-    let topic = |(name, partitions): (String, Vec<_>)| ReplicaElectionResult {
-        topic: name.into(),
-        partition_result: partitions.into_iter().map(result).collect(),
-    };
-    Ok(results.into_iter().map(topic).collect())
+    }
+    Ok(results)
+}
+
+/// Splits the partitions into parts that the controller accepts, keeping their order.
+fn split(topics: &[TopicPartitions]) -> Vec<Part> {
+    let (mut parts, mut part, mut count) = (Vec::new(), Part::new(), 0);
+    for topic in topics {
+        if topic.partitions.is_empty() {
+            part.push((topic.topic.to_string(), Vec::new()));
+        }
+        for chunk in topic.partitions.chunks(MAX_RECORDS_PER_USER_REQUEST) {
+            if count + chunk.len() > MAX_RECORDS_PER_USER_REQUEST {
+                parts.push(std::mem::take(&mut part));
+                count = 0;
+            }
+            count += chunk.len();
+            let partitions = chunk.iter().copied().map(PartitionId::new);
+            part.push((topic.topic.to_string(), partitions.collect()));
+        }
+    }
+    parts.push(part);
+    parts
 }
 
 /// Every partition that was asked for has the error too, and the text while that is no burden.
 fn failed(topics: &[TopicPartitions], error: &ApiError) -> ElectLeadersResponse {
-    const TEXTS_MAX: usize = 10_000;
     let asked: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let text = message(error.message.clone()).filter(|_| asked <= TEXTS_MAX);
     let result = |id: &i32| PartitionResult {

@@ -151,6 +151,7 @@ fn respond(context: &Context, session_id: i32, mut outcome: Outcome) -> Handled<
             node_endpoints,
             ..FetchResponse::default()
         },
+        frame: None,
         held: outcome.held,
         is_sent: true,
     })

@@ -224,7 +224,7 @@ fn charged(
     budget: &Budget,
     wanted: &[Wanted],
 ) -> Option<(Reservation, BTreeMap<FetchKey, Cached>)> {
-    let own = budget.try_reserve(PARTITION_BYTES)?;
+    let own = budget.try_reserve_spare(PARTITION_BYTES)?;
     let partitions = wanted.iter().map(|(key, request)| {
         let cached = Cached::new(budget, request.clone())?;
         Some((key.detached(), cached))
@@ -301,7 +301,7 @@ impl Cached {
         Some(Self {
             request,
             answered: None,
-            _charged: budget.try_reserve(PARTITION_BYTES)?,
+            _charged: budget.try_reserve_spare(PARTITION_BYTES)?,
         })
     }
 
@@ -483,7 +483,8 @@ mod tests {
             table.begin(1, request(id, epoch + 1, &[0])).unwrap();
             assert_eq!(table.budget.used(), charged);
         }
-        let all = table.budget.try_reserve(table.budget.total() - charged);
+        // Half of the pool stays free for connections and their responses.
+        let all = table.budget.try_reserve(table.budget.total() / 2 - charged);
         let more = table.begin(1, request(id, 2001, &[7]));
         assert_eq!(more.err(), Some(ErrorCode::FetchSessionIdNotFound));
         assert_eq!(table.sessions.count(), 0, "nobody will name it again");

@@ -3,6 +3,7 @@
 //! Open before anything else, so that a long recovery does not look like a dead process.
 //! Absent: anything that changes state.
 
+mod connections;
 mod metrics;
 mod readiness;
 
@@ -132,11 +133,10 @@ pub(crate) async fn serve(
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
-    tasks.spawn("http listener", async move {
-        if let Err(error) = axum::serve(listener, router(pages)).await {
-            tracing::error!(event = "http_ended", %error, "the HTTP server for health checks and metrics failed");
-        }
-    });
+    tasks.spawn(
+        "http listener",
+        connections::accept(listener, router(pages)),
+    );
     Ok(address)
 }
 

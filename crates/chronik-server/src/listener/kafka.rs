@@ -6,7 +6,8 @@
 //!
 //! A pipelined request (Produce) is admitted while earlier responses are pending; any other waits
 //! until the queue is empty. Keeps I14: a client's memory use is in its frames' reservations, and a
-//! client that does not read its responses is disconnected. Absent: the meaning of requests.
+//! client that does not read its responses is disconnected when others need that memory.
+//! Absent: the meaning of requests.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -24,7 +25,7 @@ use chronik_io::{WaitCause, task};
 use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
-use crate::net::reply_writer::{ReplyWriter, WriteEnd};
+use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
 
 /// Why a connection ended.
@@ -72,7 +73,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             }
         };
         let charge = node
-            .connection_budget
+            .connection_slots
             .reserve_reported(CONNECTION_BYTES, &node.env, WaitCause::ConnectionSlot)
             .await
             .expect("the budget holds at least one connection");
@@ -102,21 +103,23 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
             read,
             node.env.clock.clone(),
             node.request_budget.clone(),
-            node.connection_budget.pressure().clone(),
+            node.connection_slots.pressure().clone(),
             node.config.request_bytes_max,
         ),
         writer: ReplyWriter::new(
             write,
-            node.connection_budget.clone(),
-            [
-                node.request_budget.pressure().clone(),
-                node.reply_budget.pressure().clone(),
-                node.connection_budget.pressure().clone(),
-            ],
+            Pools {
+                unread: node.connection_budget.clone(),
+                replies: node.reply_budget.pressure().clone(),
+                requests: node.request_budget.pressure().clone(),
+                connection_slots: node.connection_slots.pressure().clone(),
+            },
+            node.config.connection_idle_max,
         ),
         info: Arc::new(info),
         node,
         pending: VecDeque::new(),
+        held: None,
     };
     let end = connection.run().await;
     let (peer, listener) = (connection.info.peer, &connection.info.listener);
@@ -146,6 +149,8 @@ struct Connection {
     node: Arc<Broker>,
     /// Responses to admitted requests, oldest first.
     pending: VecDeque<PendingAnswer>,
+    /// A request that is not pipelined and waits for earlier responses.
+    held: Option<Frame>,
 }
 
 enum Event {
@@ -156,11 +161,9 @@ enum Event {
 
 impl Connection {
     async fn run(&mut self) -> End {
-        // A request that is not pipelined and waits for earlier responses.
-        let mut held: Option<Frame> = None;
         loop {
             if self.pending.is_empty()
-                && let Some(frame) = held.take()
+                && let Some(frame) = self.held.take()
             {
                 if let Err(end) = self.admit(frame).await {
                     return end;
@@ -168,10 +171,10 @@ impl Connection {
                 continue;
             }
             let may_read =
-                held.is_none() && self.pending.len() < self.node.config.produce_pipeline_max;
+                self.held.is_none() && self.pending.len() < self.node.config.produce_pipeline_max;
             match self.next_event(may_read).await {
                 Event::Answer(answer) => {
-                    if let Err(end) = self.answer(answer).await {
+                    if let Err(end) = self.answer(answer, false).await {
                         return end;
                     }
                 }
@@ -180,9 +183,11 @@ impl Connection {
                         return end;
                     }
                 }
-                Event::Frame(Ok(frame)) => held = Some(frame),
+                Event::Frame(Ok(frame)) => self.held = Some(frame),
                 Event::Frame(Err(end)) => return self.flush(End::Read(end)).await,
-                Event::Idle => return End::Idle,
+                Event::Idle if self.reader.is_between_frames() => return End::Idle,
+                // A request began to arrive while the idle timer ran.
+                Event::Idle => {}
             }
         }
     }
@@ -213,7 +218,7 @@ impl Connection {
                 biased;
                 admitted = &mut admitted => break admitted,
                 answer = front(&mut self.pending), if !self.pending.is_empty() => {
-                    self.answer(answer).await?;
+                    self.answer(answer, true).await?;
                 }
             }
         };
@@ -226,11 +231,21 @@ impl Connection {
         }
     }
 
-    async fn answer(&mut self, answer: Result<Answer, Refused>) -> Result<(), End> {
+    /// Sends a response. `is_admitting` says whether a later request is being admitted meanwhile.
+    async fn answer(
+        &mut self,
+        answer: Result<Answer, Refused>,
+        is_admitting: bool,
+    ) -> Result<(), End> {
+        let holds_requests = is_admitting
+            || !self.pending.is_empty()
+            || self.held.is_some()
+            || !self.reader.is_between_frames();
         match answer.map_err(End::Refused)? {
             Answer::Reply { reply, held } => {
                 self.node.metrics.bytes_out(reply.len());
-                self.writer.write(reply, held).await.map_err(End::Write)
+                let written = self.writer.write(reply, held, holds_requests);
+                written.await.map_err(End::Write)
             }
             Answer::Nothing => Ok(()),
         }
@@ -241,7 +256,7 @@ impl Connection {
     async fn flush(&mut self, end: End) -> End {
         while let Some(answer) = self.pending.pop_front() {
             let answer = answer.await;
-            if self.answer(answer).await.is_err() {
+            if self.answer(answer, false).await.is_err() {
                 break;
             }
         }

@@ -19,8 +19,6 @@ use super::sender_pace::SenderPace;
 use crate::resources::memory_budget::Pressure;
 use crate::resources::request_budget::{RequestBudget, RequestReservation, SMALL_REQUEST_BYTES};
 
-/// Largest frame of anything but Produce, in bytes.
-const FRAME_BYTES_MAX: usize = 8 << 20;
 /// A frame that has begun must go on within this time.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size, api key and version, which every frame has: what must be known before anything is reserved.
@@ -40,7 +38,7 @@ pub(crate) struct Frame {
     pub(crate) bytes: Bytes,
     /// The api key's number.
     pub(crate) api_key: i16,
-    /// How many bytes of arrays decoding it may allocate; they are part of the reservation.
+    /// How many bytes of arrays decoding it may allocate.
     pub(crate) memory_max: usize,
     /// Held until the request needs its bytes no more.
     pub(crate) reservation: RequestReservation,
@@ -55,7 +53,7 @@ pub(crate) enum ReadEnd {
     Io(io::Error),
     /// A size that no frame has.
     InvalidSize(i32),
-    /// More bytes than the API may have, or than the whole budget.
+    /// More bytes than `socket.request.max.bytes` or the memory budget allows.
     TooLarge {
         size: usize,
         max: usize,
@@ -96,12 +94,14 @@ pub(crate) struct FrameReader {
     budget: RequestBudget,
     /// Whether new clients wait for a connection.
     connections: Pressure,
-    produce_max: usize,
+    frame_bytes_max: usize,
     head: [u8; HEAD],
     head_filled: usize,
     clock: Clock,
     pace: SenderPace,
     body: Option<Body>,
+    /// Whether a complete frame has arrived.
+    is_established: bool,
 }
 
 #[derive(Debug)]
@@ -118,7 +118,10 @@ impl Body {
     async fn grow(&mut self) {
         let wanted = next_capacity(self.size, self.bytes.len());
         self.reservation.grow_to(wanted).await;
-        self.capacity = self.reservation.held().min(self.size);
+        self.capacity = match self.reservation.is_whole() {
+            true => self.size,
+            false => self.reservation.held().min(self.size),
+        };
         let mut bytes = BytesMut::with_capacity(self.capacity);
         bytes.put_slice(&self.bytes);
         self.bytes = bytes;
@@ -140,11 +143,11 @@ impl FrameReader {
         clock: Clock,
         budget: RequestBudget,
         connections: Pressure,
-        produce_max: usize,
+        frame_bytes_max: usize,
     ) -> Self {
         Self {
             socket: BufReader::with_capacity(READ_BUFFER, socket),
-            produce_max: produce_max.min(budget.frame_bytes_max()),
+            frame_bytes_max: frame_bytes_max.min(budget.frame_bytes_max()),
             budget,
             connections,
             head: [0; HEAD],
@@ -152,6 +155,7 @@ impl FrameReader {
             pace: SenderPace::new(clock.now()),
             clock,
             body: None,
+            is_established: false,
         }
     }
 
@@ -174,10 +178,11 @@ impl FrameReader {
             unreachable!("the body was filled above")
         };
         self.head_filled = 0;
+        self.is_established = true;
         Ok(Frame {
             bytes: body.bytes.freeze(),
             api_key: self.api_key(),
-            memory_max: body.reservation.need() - body.size,
+            memory_max: body.reservation.decode_bytes(),
             reservation: body.reservation,
         })
     }
@@ -207,7 +212,7 @@ impl FrameReader {
                 self.pace = SenderPace::new(self.clock.now());
             }
             // Disconnecting a client that holds nothing would give nothing back.
-            let memory = (body.reservation.held() > 0).then(|| self.budget.pressure());
+            let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
             let mut room = (&mut body.bytes).limit(left);
             let read = self.socket.read_buf(&mut room);
@@ -241,11 +246,7 @@ impl FrameReader {
         let size = self.claimed_size()?;
         let api_key = self.api_key();
         let is_produce = api_key == ApiKey::Produce as i16;
-        let max = if is_produce {
-            self.produce_max
-        } else {
-            self.produce_max.min(FRAME_BYTES_MAX)
-        };
+        let max = self.frame_bytes_max;
         if size > max {
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
@@ -253,11 +254,15 @@ impl FrameReader {
         let mut bytes = BytesMut::with_capacity(capacity);
         bytes.put_slice(&self.head[4..]);
         let decode_bytes = memory_for(is_produce, size);
+        let mut reservation = self.budget.begin(size, decode_bytes, is_produce);
+        if self.is_established {
+            reservation.set_established();
+        }
         Ok(Body {
             bytes,
             capacity,
             size,
-            reservation: self.budget.begin(size, decode_bytes, is_produce),
+            reservation,
         })
     }
 }

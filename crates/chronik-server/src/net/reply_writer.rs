@@ -1,12 +1,11 @@
-//! Writes replies to a socket, and gives up on a client that does not take them.
+//! Writes responses to a socket, and disconnects a client that does not read them.
 //!
-//! Keeps I14: what the socket does not take at once is charged before it is kept. A reply that
-//! came with room of its own (a fetch) keeps it; any other takes room of the connections' pool,
-//! and without room there the connection ends, because waiting for room would hold the reply
-//! uncharged. A client that takes no byte ends after [`STALL_MAX`]; while others wait for memory,
-//! one that takes less than [`PRESSED_BYTES_MIN`] in a [`STEP`] ends at once: what it will not
-//! read must not keep them waiting.
-//! Absent: the order of replies.
+//! Keeps I14: what the socket does not take at once is charged before it is kept. A response that
+//! has a reservation (Fetch) keeps it. Any other is charged to the connections' pool, and if that is
+//! full the connection ends, because it would hold the response uncharged while it waited.
+//! A client may pause for `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if
+//! it reads less than [`PRESSED_BYTES_MIN`] in a [`STEP`] and holds memory that others need.
+//! Absent: the order of responses.
 
 use std::fmt;
 use std::io;
@@ -17,12 +16,13 @@ use chronik_io::net::OwnedWriteHalf;
 use super::reply::{Reply, Sent};
 use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 
-/// A reply that the client does not take for this long ends the connection.
-const STALL_MAX: Duration = Duration::from_secs(30);
-/// How often a write that waits for the client looks at what it took, and at who else waits.
+/// The interval at which a blocked write checks the client's progress.
 const STEP: Duration = Duration::from_secs(1);
-/// Fewer bytes in a step keep others waiting for nothing: no consumer is that slow.
+/// A client that reads fewer bytes in a step counts as paused.
 const PRESSED_BYTES_MIN: usize = 8 << 10;
+/// A reservation up to this size moves to the connections' pool while the client reads. Busy consumers
+/// often wait for the responses' pool, and a paused one with a zero-copy response is not the cause.
+const MOVED_BYTES_MAX: usize = 256 << 10;
 
 /// Why a reply was not written.
 #[derive(Debug)]
@@ -31,8 +31,8 @@ pub(crate) enum WriteEnd {
     Io(io::Error),
     /// Records that were to be sent from a file cannot be had any more.
     Records(io::Error),
-    /// The client took no byte for [`STALL_MAX`].
-    Stalled,
+    /// The client read nothing for this long.
+    Stalled(Duration),
     /// The client took so few bytes in a [`STEP`] while others waited for memory.
     TooSlow(usize),
     /// So many bytes were not taken at once, and there is no room to keep them.
@@ -44,10 +44,10 @@ impl fmt::Display for WriteEnd {
         match self {
             Self::Io(error) => write!(f, "write failed: {error}"),
             Self::Records(error) => write!(f, "cannot read the records of a response: {error}"),
-            Self::Stalled => write!(
+            Self::Stalled(time) => write!(
                 f,
                 "the client read nothing of its response for {} s",
-                STALL_MAX.as_secs()
+                time.as_secs()
             ),
             Self::TooSlow(bytes) => write!(
                 f,
@@ -62,23 +62,61 @@ impl fmt::Display for WriteEnd {
     }
 }
 
+/// The pools in which a connection holds memory while its client does not read.
+pub(crate) struct Pools {
+    /// Charged for responses that have no reservation.
+    pub(crate) unread: Budget,
+    pub(crate) replies: Pressure,
+    pub(crate) requests: Pressure,
+    pub(crate) connection_slots: Pressure,
+}
+
 /// The write half of a connection.
 pub(crate) struct ReplyWriter {
     socket: OwnedWriteHalf,
-    /// Where room for a reply is taken that brings none.
-    unread: Budget,
-    /// The pools whose waiters get a stalled client disconnected early.
-    shared: [Pressure; 3],
+    pools: Pools,
+    idle_max: Option<Duration>,
+}
+
+/// The memory of a response that the client has not read yet.
+enum Charge {
+    Replies { _held: Reservation },
+    Unread { _held: Reservation },
+}
+
+impl Pools {
+    fn charge(&self, held: Option<Reservation>, size: usize) -> Option<Charge> {
+        let Some(held) = held else {
+            let held = self.unread.try_reserve(size)?;
+            return Some(Charge::Unread { _held: held });
+        };
+        let small = Some(held.bytes()).filter(|bytes| *bytes <= MOVED_BYTES_MAX);
+        let moved = small.and_then(|bytes| self.unread.try_reserve_spare(bytes));
+        Some(match moved {
+            Some(moved) => Charge::Unread { _held: moved },
+            None => Charge::Replies { _held: held },
+        })
+    }
+
+    /// Whether other clients need memory that this connection holds.
+    fn is_needed(&self, charge: &Charge, holds_requests: bool) -> bool {
+        let is_charge_needed = match charge {
+            Charge::Replies { .. } => self.replies.is_on(),
+            // Responses do not wait for this pool, so it is freed before it is full.
+            Charge::Unread { .. } => self.unread.used() > self.unread.total() / 4 * 3,
+        };
+        is_charge_needed
+            || self.connection_slots.is_on()
+            || (holds_requests && self.requests.is_on())
+    }
 }
 
 impl ReplyWriter {
-    /// `unread` is charged for what a client leaves unread; `shared` are all pools whose waiters
-    /// count.
-    pub(crate) fn new(socket: OwnedWriteHalf, unread: Budget, shared: [Pressure; 3]) -> Self {
+    pub(crate) fn new(socket: OwnedWriteHalf, pools: Pools, idle_max: Option<Duration>) -> Self {
         Self {
             socket,
-            unread,
-            shared,
+            pools,
+            idle_max,
         }
     }
 
@@ -87,11 +125,13 @@ impl ReplyWriter {
         chronik_io::net::reset(self.socket);
     }
 
-    /// Writes a whole reply; `held` is its room if it brought any.
+    /// Writes a whole response. `held` is its reservation, and `holds_requests` says whether later
+    /// requests of this connection hold memory meanwhile.
     pub(crate) async fn write(
         &mut self,
         mut reply: Reply,
         held: Option<Reservation>,
+        holds_requests: bool,
     ) -> Result<(), WriteEnd> {
         // The whole reply: its buffer stays until its last byte is taken.
         let size = reply.len();
@@ -99,14 +139,9 @@ impl ReplyWriter {
         if reply.is_empty() {
             return Ok(());
         }
-        let _room = match held {
-            Some(held) => held,
-            None => self
-                .unread
-                .try_reserve(size)
-                .ok_or(WriteEnd::NoRoom(reply.len()))?,
-        };
-        self.write_rest(reply).await
+        let charge = self.pools.charge(held, size);
+        let charge = charge.ok_or_else(|| WriteEnd::NoRoom(reply.len()))?;
+        self.write_rest(reply, charge, holds_requests).await
     }
 
     /// Writes what the socket takes without waiting.
@@ -125,7 +160,12 @@ impl ReplyWriter {
         Ok(())
     }
 
-    async fn write_rest(&mut self, mut reply: Reply) -> Result<(), WriteEnd> {
+    async fn write_rest(
+        &mut self,
+        mut reply: Reply,
+        charge: Charge,
+        holds_requests: bool,
+    ) -> Result<(), WriteEnd> {
         let mut steps = tokio::time::interval(STEP);
         // The first comes at once.
         steps.tick().await;
@@ -145,10 +185,10 @@ impl ReplyWriter {
                     let taken = left - reply.len();
                     left = reply.len();
                     stalled = if taken == 0 { stalled + STEP } else { Duration::ZERO };
-                    if stalled >= STALL_MAX {
-                        return Err(WriteEnd::Stalled);
+                    if self.idle_max.is_some_and(|max| stalled >= max) {
+                        return Err(WriteEnd::Stalled(stalled));
                     }
-                    if taken < PRESSED_BYTES_MIN && self.shared.iter().any(Pressure::is_on) {
+                    if taken < PRESSED_BYTES_MIN && self.pools.is_needed(&charge, holds_requests) {
                         return Err(WriteEnd::TooSlow(taken));
                     }
                 }

@@ -2,7 +2,7 @@
 
 use chronik_io::Env;
 
-use crate::resources::memory_budget::Budget;
+use crate::resources::memory_budget::{Budget, CONNECTION_BYTES};
 use crate::resources::request_budget::RequestBudget;
 use crate::settings::NodeConfig;
 
@@ -10,8 +10,10 @@ use crate::settings::NodeConfig;
 pub(super) struct Budgets {
     pub(super) requests: RequestBudget,
     pub(super) replies: Budget,
-    /// Large enough, by default, for 5,000 connections and what they leave unread.
+    /// Fetch sessions, and responses that clients leave unread.
     pub(super) connections: Budget,
+    /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
+    pub(super) connection_slots: Budget,
     /// As much again as all of these: what groups have committed stays.
     pub(super) groups: usize,
 }
@@ -20,15 +22,46 @@ pub(super) struct Budgets {
 pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
     let total = config.memory_budget();
     let part = total / 16;
+    let connections = Budget::new((part * 3).max(1 << 20));
+    let spare = match config.memory_budget_bytes {
+        Some(_) => 0,
+        None => spare_connection_bytes(chronik_io::memory_bytes(), chronik_io::open_files_max()),
+    };
     Budgets {
         requests: RequestBudget::new(env.clone(), part * 6),
         replies: Budget::new(part * 5),
-        connections: Budget::new((part * 3).max(1 << 20)),
+        connection_slots: match spare > connections.total() {
+            true => Budget::new(spare),
+            false => connections.clone(),
+        },
+        connections,
         groups: total,
     }
+}
+
+/// A sixteenth of the memory above the first GiB, which the default budget is sized for. A quarter of
+/// the file descriptors stays free for the logs.
+fn spare_connection_bytes(memory: Option<u64>, open_files_max: usize) -> usize {
+    let spare = memory.unwrap_or(0).saturating_sub(1 << 30) / 16;
+    let by_descriptors = (open_files_max / 4 * 3).saturating_mul(CONNECTION_BYTES);
+    usize::try_from(spare).map_or(by_descriptors, |spare| spare.min(by_descriptors))
 }
 
 /// The share of the codecs, which the logs manage.
 pub(super) fn codec_bytes(config: &NodeConfig) -> usize {
     config.memory_budget() / 16 * 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_connections_follows_the_memory_and_the_descriptor_limit() {
+        let machines = [(1, usize::MAX), (4, usize::MAX), (64, 20_000)];
+        let counts = machines.map(|(gib, descriptors): (u64, usize)| {
+            spare_connection_bytes(Some(gib << 30), descriptors) / CONNECTION_BYTES
+        });
+        assert_eq!(counts, [0, 24_576, 15_000]);
+    }
 }

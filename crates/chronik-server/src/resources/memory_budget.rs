@@ -44,7 +44,11 @@ impl Pressure {
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.0.waiting.load(Ordering::SeqCst) > 0
+        self.waiters() > 0
+    }
+
+    pub(crate) fn waiters(&self) -> usize {
+        self.0.waiting.load(Ordering::SeqCst)
     }
 
     /// Returns once something waits.
@@ -72,6 +76,10 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.permit.num_permits()
+    }
+
     /// Gives back what is above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let above = self.permit.num_permits().saturating_sub(bytes);
@@ -128,6 +136,12 @@ impl Budget {
         let count = u32::try_from(bytes).ok()?;
         let permit = Arc::clone(&self.pool).try_acquire_many_owned(count).ok()?;
         Some(Reservation { permit })
+    }
+
+    /// [`Self::try_reserve`] for what the node can do without: it leaves half of the pool free.
+    pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
+        let is_spare = self.used() + bytes <= self.total / 2;
+        is_spare.then(|| self.try_reserve(bytes)).flatten()
     }
 
     /// Whether anything waits for this pool.

@@ -28,8 +28,16 @@ struct Shared {
     env: Env,
     total: usize,
     next_id: AtomicU64,
-    ledger: Mutex<Ledger<oneshot::Sender<usize>>>,
+    state: Mutex<State>,
     pressure: Pressure,
+    sender_pressure: Pressure,
+}
+
+#[derive(Debug)]
+struct State {
+    ledger: Ledger<oneshot::Sender<usize>>,
+    /// Keeps `sender_pressure` on.
+    waiting_for_senders: Option<Waiting>,
 }
 
 /// The memory of one request; given back when dropped.
@@ -37,6 +45,7 @@ struct Shared {
 pub(crate) struct RequestReservation {
     budget: RequestBudget,
     claim: Claim,
+    decode_bytes: usize,
     is_complete: bool,
     queued: Option<Box<Queued>>,
 }
@@ -54,8 +63,12 @@ impl RequestBudget {
             env,
             total,
             next_id: AtomicU64::new(0),
-            ledger: Mutex::new(Ledger::new(total)),
+            state: Mutex::new(State {
+                ledger: Ledger::new(total),
+                waiting_for_senders: None,
+            }),
             pressure: Pressure::default(),
+            sender_pressure: Pressure::default(),
         }))
     }
 
@@ -66,7 +79,7 @@ impl RequestBudget {
 
     /// Bytes taken now.
     pub(crate) fn used(&self) -> usize {
-        self.0.ledger.lock().used()
+        self.0.state.lock().ledger.used()
     }
 
     /// Whether requests wait for this pool.
@@ -74,9 +87,17 @@ impl RequestBudget {
         &self.0.pressure
     }
 
-    /// The largest frame that the pool can hold, in bytes.
+    /// Whether requests wait for memory that incomplete requests hold.
+    pub(crate) fn sender_pressure(&self) -> &Pressure {
+        &self.0.sender_pressure
+    }
+
+    /// The largest frame, in bytes: Kafka's 100 MiB with the default budget.
+    ///
+    /// A request is charged at most three quarters of the pool. Only one request can hold that much,
+    /// so only one at a time takes the node above its budget.
     pub(crate) fn frame_bytes_max(&self) -> usize {
-        self.0.total / 3 * 2
+        self.0.total / 24 * 25
     }
 
     /// An empty reservation for a frame of `size` bytes, at most [`Self::frame_bytes_max`], and for
@@ -90,6 +111,7 @@ impl RequestBudget {
         let total = self.0.total;
         assert!(size <= self.frame_bytes_max(), "the caller checked");
         let need = (size + decode_bytes).min(total - total / 4);
+        let decode_bytes = decode_bytes.min(need.saturating_sub(size).max(total / 12));
         let is_large = size > SMALL_REQUEST_BYTES;
         let headroom = match (is_large, is_produce) {
             (true, _) => total / 32 + need.min(total / 16),
@@ -105,28 +127,46 @@ impl RequestBudget {
                 need,
                 headroom,
                 held: 0,
+                is_established: false,
             },
+            decode_bytes,
             is_complete: false,
             queued: None,
         }
     }
 
     /// Changes the ledger and wakes the waiters that fit afterwards.
-    fn change(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<usize>>)) {
-        let mut ledger = self.0.ledger.lock();
-        change(&mut ledger);
+    fn change<R>(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<usize>>) -> R) -> R {
+        let mut state = self.0.state.lock();
+        let result = change(&mut state.ledger);
         // Under the lock, so that a reservation that is dropped finds either its place or its grant.
-        for (waiter, held) in ledger.grant() {
+        for (waiter, held) in state.ledger.grant() {
             let sent = waiter.send(held);
             sent.expect("a reservation leaves the queue before it drops its receiver");
         }
+        if !state.ledger.is_waiting_for_senders() {
+            state.waiting_for_senders = None;
+        } else if state.waiting_for_senders.is_none() {
+            state.waiting_for_senders = Some(self.0.sender_pressure.begin());
+        }
+        result
     }
 }
 
 impl RequestReservation {
-    /// The bytes that the complete request takes.
-    pub(crate) const fn need(&self) -> usize {
-        self.claim.need
+    /// Notes that the request's connection has sent a complete request before, which shortens its wait.
+    pub(crate) const fn set_established(&mut self) {
+        self.claim.is_established = true;
+    }
+
+    /// The bytes that decoding the request may allocate.
+    pub(crate) const fn decode_bytes(&self) -> usize {
+        self.decode_bytes
+    }
+
+    /// Whether the request needs no more memory.
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.claim.held == self.claim.need
     }
 
     /// The bytes held now.
@@ -134,8 +174,10 @@ impl RequestReservation {
         self.claim.held
     }
 
-    /// Waits until at least `bytes` are held. Cancel-safe: the request keeps its place in the queue.
+    /// Waits until at least `bytes` are held, or the whole need. Cancel-safe: the request keeps its
+    /// place in the queue.
     pub(crate) async fn grow_to(&mut self, bytes: usize) {
+        let bytes = bytes.min(self.claim.need);
         while self.claim.held < bytes {
             match &mut self.queued {
                 Some(queued) => {
@@ -149,26 +191,31 @@ impl RequestReservation {
     }
 
     fn grow_or_queue(&mut self, bytes: usize) {
+        let claim = self.claim;
+        let grown = self.budget.change(|ledger| {
+            ledger.try_grow(claim, bytes).ok_or_else(|| {
+                let (sender, granted) = oneshot::channel();
+                ledger.wait(claim, bytes, sender);
+                granted
+            })
+        });
         let shared = &self.budget.0;
-        let mut ledger = shared.ledger.lock();
-        if let Some(held) = ledger.try_grow(self.claim, bytes) {
-            self.claim.held = held;
-            return;
+        match grown {
+            Ok(held) => self.claim.held = held,
+            Err(granted) => {
+                self.queued = Some(Box::new(Queued {
+                    granted,
+                    _pressure: shared.pressure.begin(),
+                    _wait: shared.env.waiting_for(WaitCause::RequestMemory),
+                }));
+            }
         }
-        let (sender, granted) = oneshot::channel();
-        ledger.wait(self.claim, bytes, sender);
-        drop(ledger);
-        self.queued = Some(Box::new(Queued {
-            granted,
-            _pressure: shared.pressure.begin(),
-            _wait: shared.env.waiting_for(WaitCause::RequestMemory),
-        }));
     }
 
     /// The frame has arrived: waits for the memory that decoding needs. Cancel-safe.
     pub(crate) async fn complete(&mut self) {
         self.grow_to(self.claim.need).await;
-        self.budget.0.ledger.lock().complete(self.claim.held);
+        self.budget.change(|ledger| ledger.complete(self.claim));
         self.is_complete = true;
     }
 
@@ -177,7 +224,8 @@ impl RequestReservation {
         assert!(self.is_complete, "only a complete request shrinks");
         let above = self.claim.held.saturating_sub(bytes);
         self.claim.held -= above;
-        self.budget.change(|ledger| ledger.release(above));
+        self.budget
+            .change(|ledger| ledger.release(self.claim.key, above));
     }
 }
 
@@ -190,9 +238,9 @@ impl Drop for RequestReservation {
                 held = queued.granted.try_recv().unwrap_or(held);
             }
             if !self.is_complete {
-                ledger.complete(held);
+                ledger.complete(Claim { held, ..self.claim });
             }
-            ledger.release(held);
+            ledger.release(self.claim.key, held);
         });
     }
 }
@@ -213,6 +261,7 @@ mod tests {
         let mut second = budget.begin(60 << 10, 0, true);
         let waited = tokio::time::timeout(Duration::from_secs(1), second.complete()).await;
         assert!(waited.is_err() && budget.pressure().is_on());
+        assert!(!budget.sender_pressure().is_on(), "no sender is the cause");
         assert!(env.waits.oldest(WaitCause::RequestMemory).is_some());
         budget.begin(100, 4096, false).complete().await;
         drop(first);

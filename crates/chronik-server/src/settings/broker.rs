@@ -9,6 +9,7 @@ use chronik_controller::broker_config::broker_config;
 use chronik_controller::topic_config::Effect;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
+use chronik_types::NodeId;
 
 use crate::settings::{NodeConfig, Setting};
 
@@ -82,6 +83,12 @@ impl<'a> BrokerSettings<'a> {
     /// What counts where nobody set anything: Kafka's default, or for what is ours to choose at
     /// start the default of the node's own settings.
     pub(crate) fn default(self, name: &str) -> Option<Effective<'a>> {
+        if name == "default.replication.factor" {
+            return Some(Effective {
+                value: self.automatic_replication_factor(),
+                origin: Origin::Default,
+            });
+        }
         let row = broker_config(name);
         let ours =
             Setting::by_name(name).filter(|_| row.is_none_or(|row| row.effect == Effect::AtStart));
@@ -93,6 +100,19 @@ impl<'a> BrokerSettings<'a> {
             value,
             origin: Origin::Default,
         })
+    }
+
+    /// What the controller chooses now: the brokers and listed voters that are not draining, up to 3.
+    fn automatic_replication_factor(self) -> &'static str {
+        let voters = self.config.voters.iter().map(|voter| voter.node_id);
+        let unregistered = voters.filter(|node| self.image.broker(*node).is_none());
+        let brokers = self.image.brokers().map(|broker| broker.node);
+        let takes_replicas = |node: &NodeId| self.image.node_intent(*node).takes_replicas();
+        match brokers.chain(unregistered).filter(takes_replicas).count() {
+            0 | 1 => "1",
+            2 => "2",
+            _ => "3",
+        }
     }
 
     /// The value that counts.
@@ -250,6 +270,22 @@ mod tests {
         assert_eq!(rate(Some("10MB/s")), Some(Some(10_000_000)));
         assert_eq!(rate(Some("0")), Some(None));
         assert_eq!(rate(Some("-1")), None);
+    }
+
+    #[test]
+    fn an_unset_replication_factor_is_described_as_the_one_that_topics_get() {
+        let voters = [1, 2, 3, 4, 5].map(|id| format!("{id}@127.0.0.1:{id}"));
+        let voters = [("chronik.voters".to_owned(), voters.join(","), Source::File)];
+        let image = MetadataImage::default();
+        let described = [NodeConfig::resolve([]), NodeConfig::resolve(voters)].map(|config| {
+            let settings = BrokerSettings {
+                image: &image,
+                config: &config.expect("is legal"),
+            };
+            let found = settings.value("default.replication.factor");
+            found.expect("has a value").value.to_owned()
+        });
+        assert_eq!(described, ["1", "3"]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod idempotence;
 mod input;
 mod interfaces;
 mod kill;
+mod large_requests;
 mod node;
 mod readme;
 mod retention;

@@ -72,6 +72,9 @@ impl From<PartitionError> for Refusal {
 /// What a partition takes in a response besides its records, at most.
 const PARTITION_HEADER_BYTES: usize = 128;
 
+/// The least that a fetch reads while others wait for memory.
+const SHARE_BYTES_MIN: usize = 64 << 10;
+
 /// What one look found.
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -84,6 +87,8 @@ pub(super) struct Outcome {
     pub(super) held: Option<Reservation>,
     /// An error, or another place to read from.
     has_error: bool,
+    /// The limit for `bytes`, if a lack of memory has lowered it.
+    share: Option<usize>,
     /// A partition was refused, and a newer image may have another answer.
     pub(super) may_be_outdated: bool,
 }
@@ -91,20 +96,22 @@ pub(super) struct Outcome {
 impl Outcome {
     /// Whether the client is to be answered now.
     pub(super) fn is_enough(&self, min_bytes: usize) -> bool {
-        self.has_error || self.bytes >= min_bytes
+        self.has_error || self.bytes >= min_bytes || (self.share.is_some() && self.bytes > 0)
+    }
+
+    /// Bytes of records that are in memory, and not sent from their file.
+    fn copied_bytes(&self) -> usize {
+        let regions = self.answers.iter().filter_map(|one| one.region.as_ref());
+        self.bytes - regions.map(FileRegion::len).sum::<usize>()
     }
 
     /// Keeps only the memory that the response takes until it is sent. Records that are sent from
     /// their file take none, so consumers that do not read them keep no other consumer waiting.
     fn shrink(&mut self) {
-        let regions = self
-            .answers
-            .iter()
-            .filter_map(|answer| answer.region.as_ref());
-        let in_files: usize = regions.map(FileRegion::len).sum();
-        let in_memory = self.bytes - in_files + self.answers.len() * PARTITION_HEADER_BYTES;
+        let copied = self.copied_bytes();
+        let headers = self.answers.len() * PARTITION_HEADER_BYTES;
         if let Some(held) = &mut self.held {
-            held.shrink_to(in_memory + in_files.min(REGION_READ_BYTES));
+            held.shrink_to(copied + headers + (self.bytes - copied).min(REGION_READ_BYTES));
         }
     }
 
@@ -164,21 +171,56 @@ impl Plan {
             .filter_map(|partition| partition.found.as_ref().ok().cloned())
     }
 
-    /// Looks at every partition once.
+    /// Reads every partition, within the memory budget.
     pub(super) async fn read(&self, context: &Context) -> Outcome {
-        let mut outcome = Outcome::default();
+        let (budget, env) = (&context.node.reply_budget, &context.node.env);
+        let reserve = async |bytes| {
+            let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
+            reserved.await.ok()
+        };
         let wanted = self.wanted();
-        if wanted > 0 {
-            let (budget, env) = (&context.node.reply_budget, &context.node.env);
-            let reserved = budget.reserve_reported(wanted, env, WaitCause::ResponseMemory);
-            outcome.held = reserved.await.ok();
+        let mut held = (wanted > 0).then(|| budget.try_reserve(wanted)).flatten();
+        let mut share = None;
+        if wanted > 0 && held.is_none() {
+            // The shares of thousands of waiters add up to about one pool, so no waiter has to wait
+            // until all clients before it have read their responses or are disconnected.
+            let waiters = budget.pressure().waiters() + 1;
+            let bytes = (budget.total() / 8 / waiters).max(SHARE_BYTES_MIN);
+            share = Some(bytes).filter(|bytes| *bytes < wanted);
+            held = reserve(share.unwrap_or(wanted)).await;
         }
+        let mut outcome = self.read_into(context, held, share).await;
+        // The first batch is returned whatever its size, so it can exceed the reservation.
+        let copied = outcome.copied_bytes().min(budget.total());
+        if copied > outcome.held.as_ref().map_or(0, Reservation::bytes) {
+            outcome.held = None;
+            outcome.held = budget.try_reserve(copied);
+            if outcome.held.is_none() {
+                outcome.release();
+                let held = reserve(copied).await;
+                outcome = self.read_into(context, held, share).await;
+            }
+        }
+        outcome.shrink();
+        outcome
+    }
+
+    async fn read_into(
+        &self,
+        context: &Context,
+        held: Option<Reservation>,
+        share: Option<usize>,
+    ) -> Outcome {
+        let mut outcome = Outcome {
+            held,
+            share,
+            ..Outcome::default()
+        };
         for partition in &self.partitions {
             let answer = self.read_partition(context, partition, &mut outcome).await;
             outcome.bytes += answer.bytes();
             outcome.answers.push(answer);
         }
-        outcome.shrink();
         outcome
     }
 
@@ -274,18 +316,28 @@ impl Plan {
             data.preferred_read_replica = nearer.get();
             return answer(data);
         }
-        let left = self.limits.bytes.saturating_sub(outcome.bytes);
+        let limit = outcome.share.unwrap_or(self.limits.bytes);
+        let left = limit.saturating_sub(outcome.bytes);
         let max_bytes = size(request.partition_max_bytes).min(left);
+        let from = Offset::new(request.fetch_offset);
         let read = held.read(
             ReadRequest {
-                from: Offset::new(request.fetch_offset),
+                from,
                 max_bytes,
                 at_least_one: outcome.bytes == 0,
             },
             positions,
             &context.node.cold_reads,
         );
-        match read.await {
+        let budget = &context.node.reply_budget;
+        // A copy stays in memory until the client has read it, and a file region does not.
+        let read = read
+            .await
+            .map(|records| match budget.used() > budget.total() / 2 {
+                true => held.prefer_zero_copy(records, from, positions),
+                false => records,
+            });
+        match read {
             Ok(Records::Copied(records)) => {
                 data.records = Some(records);
                 answer(data)

@@ -69,6 +69,26 @@ impl Partition {
         })
     }
 
+    /// Replaces a copy that was just read at `from` by its file region, if the log can provide one.
+    /// That read has brought the batches into the page cache.
+    pub(crate) fn prefer_zero_copy(
+        &self,
+        records: Records,
+        from: Offset,
+        positions: Positions,
+    ) -> Records {
+        let Records::Copied(copy) = &records else {
+            return records;
+        };
+        if copy.is_empty() {
+            return records;
+        }
+        let upto = positions.high_watermark;
+        let region = self.log.read_zero_copy(from, copy.len(), upto);
+        let region = region.filter(|region| region.len() == copy.len());
+        region.map_or(records, Records::ZeroCopy)
+    }
+
     /// The largest leader epoch that is not above `epoch`, and the offset at which it ends.
     pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.log.epoch_end(epoch)

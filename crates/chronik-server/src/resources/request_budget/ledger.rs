@@ -1,15 +1,16 @@
 //! Decides which request gets memory when. No I/O.
 //!
-//! A request grows in steps while its bytes arrive. Three rules decide whether it may take a step:
+//! A request grows in steps while its bytes arrive. It is *partial* until it holds all that it needs.
 //!
-//! 1. Everything that it will still need is free now, although only the step is charged. The request
-//!    that grew last can therefore always finish, and requests never deadlock.
-//! 2. Its headroom stays free as well, so smaller requests pass larger ones that fill the pool.
-//! 3. It does not overtake the oldest waiter while that one waits only for complete requests, which
-//!    end without help from a client. A large request is therefore not starved by smaller ones, and
-//!    a stalled sender holds up no queue. Small requests are exempt.
+//! 1. Partial requests hold at most an eighth of the pool; beyond that a request takes its whole need.
+//!    Any request fits into the rest, so requests never deadlock.
+//! 2. A request leaves its headroom free, so smaller requests pass larger ones that fill the pool.
+//! 3. One large waiter has the *turn*, chosen by each [`Rule`] in rotation. It gets its whole need as
+//!    soon as that is free, however many stalled senders are queued.
+//! 4. Other large requests overtake it only with memory that it does not need, and not at all while it
+//!    waits only for complete requests, which end without help from a client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request's place in the queue: small requests first, then by age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,10 +28,12 @@ pub(super) struct Claim {
     /// What it must leave free for other requests.
     pub(super) headroom: usize,
     pub(super) held: usize,
+    /// Whether its connection has sent a complete request before.
+    pub(super) is_established: bool,
 }
 
 impl Claim {
-    /// The free bytes that rules 1 and 2 require.
+    /// The free bytes that it takes to grant the whole need.
     const fn required(&self) -> usize {
         self.need - self.held + self.headroom
     }
@@ -50,9 +53,48 @@ pub(super) struct Ledger<T> {
     used: usize,
     /// The part of `used` that incomplete requests hold.
     incomplete: usize,
+    /// The part of `incomplete` that partial requests hold.
+    partial: usize,
     waiters: BTreeMap<Key, Waiter<T>>,
-    /// Alternates, so that neither the oldest nor the newest waiter has to wait for all others.
+    /// After [`Self::grant`], `None` only if no large request waits.
+    turn: Option<Turn>,
+    next_rule: Rule,
+    /// Whether a large request has changed anything since the queue was last searched for overtakers.
+    /// Small requests do not cause that search, which takes time in proportion to the queue.
+    may_overtake: bool,
+    /// The order in which waiters overtake. It alternates too.
     is_newest_first: bool,
+}
+
+/// Which waiter gets the next turn.
+#[derive(Clone, Copy, Debug)]
+enum Rule {
+    /// No request waits for ever.
+    Oldest,
+    /// A request does not wait for all stalled senders before it.
+    Newest,
+    /// Nor does it wait for senders that reconnect only to stall again.
+    OldestEstablished,
+}
+
+/// The waiter that has the turn.
+#[derive(Debug)]
+struct Turn {
+    claim: Claim,
+    /// The incomplete requests that got their whole need during this turn.
+    overtakers: BTreeSet<Key>,
+    /// The bytes that they hold.
+    overtaken: usize,
+}
+
+impl Turn {
+    const fn new(claim: Claim) -> Self {
+        Self {
+            claim,
+            overtakers: BTreeSet::new(),
+            overtaken: 0,
+        }
+    }
 }
 
 impl<T> Ledger<T> {
@@ -61,7 +103,11 @@ impl<T> Ledger<T> {
             total,
             used: 0,
             incomplete: 0,
+            partial: 0,
             waiters: BTreeMap::new(),
+            turn: None,
+            next_rule: Rule::Oldest,
+            may_overtake: false,
             is_newest_first: false,
         }
     }
@@ -70,22 +116,36 @@ impl<T> Ledger<T> {
         self.used
     }
 
+    /// Whether disconnecting slow senders would help a waiter. It does not when the pool is full of
+    /// complete requests, as it is when producers are faster than the disk.
+    pub(super) fn is_waiting_for_senders(&self) -> bool {
+        self.turn.is_some() && (!self.is_draining() || self.incomplete > self.total / 4)
+    }
+
     /// Grows an incomplete request to at least `wanted` bytes if the rules allow it; what it then holds.
     pub(super) fn try_grow(&mut self, claim: Claim, wanted: usize) -> Option<usize> {
         assert!(claim.held < wanted && wanted <= claim.need, "{claim:?}");
-        let is_behind = |oldest: Key| claim.key > oldest;
-        if claim.required() > self.total - self.used || self.protected().is_some_and(is_behind) {
+        let is_partial = self.partial + wanted - claim.held <= self.total / 8;
+        let held = if is_partial { wanted } else { claim.need };
+        let step = held - claim.held;
+        let is_draining = self.is_draining();
+        if step + claim.headroom > self.total - self.used {
             return None;
         }
-        // A pool full of beginnings would let only one request finish at a time.
-        let is_crowded = self.used > self.total / 2 && claim.need <= self.total / 16;
-        let held = if is_crowded { claim.need } else { wanted };
-        self.used += held - claim.held;
-        self.incomplete += held - claim.held;
-        Some(held)
+        if let Some(turn) = self.turn.as_mut().filter(|_| claim.key.is_large) {
+            let taken = self.partial + turn.overtaken + step;
+            if is_draining || taken + turn.claim.required() > self.total {
+                return None;
+            }
+            if held == claim.need {
+                turn.overtakers.insert(claim.key);
+                turn.overtaken += held;
+            }
+        }
+        Some(self.charge(claim, held))
     }
 
-    /// Queues a request that [`Self::try_grow`] refused.
+    /// Queues a request that [`Self::try_grow`] refused. [`Self::grant`] has to follow.
     pub(super) fn wait(&mut self, claim: Claim, wanted: usize, token: T) {
         let waiter = Waiter {
             claim,
@@ -98,15 +158,25 @@ impl<T> Ledger<T> {
     /// Takes a request out of the queue, if it is there.
     pub(super) fn cancel(&mut self, key: Key) {
         self.waiters.remove(&key);
+        self.turn.take_if(|turn| turn.claim.key == key);
     }
 
-    /// A request that holds `held` bytes needs nothing more from its client or from this pool.
-    pub(super) const fn complete(&mut self, held: usize) {
-        self.incomplete -= held;
+    /// A request needs nothing more from its client or from this pool.
+    pub(super) fn complete(&mut self, claim: Claim) {
+        self.may_overtake |= claim.key.is_large;
+        self.incomplete -= claim.held;
+        if claim.held < claim.need {
+            self.partial -= claim.held;
+        } else if let Some(turn) = &mut self.turn
+            && turn.overtakers.remove(&claim.key)
+        {
+            turn.overtaken -= claim.held;
+        }
     }
 
     /// Gives back bytes of a complete request.
-    pub(super) const fn release(&mut self, bytes: usize) {
+    pub(super) const fn release(&mut self, key: Key, bytes: usize) {
+        self.may_overtake |= key.is_large;
         self.used -= bytes;
     }
 
@@ -120,10 +190,17 @@ impl<T> Ledger<T> {
         for key in small.copied().collect::<Vec<_>>() {
             granted.extend(self.try_grant(key));
         }
-        if self.protected().is_some() {
+        while let Some(grant) = self.try_grant_turn() {
+            granted.push(grant);
+            self.may_overtake = true;
+        }
+        if self.is_draining() || !self.may_overtake {
             return granted;
         }
-        let mut keys: Vec<_> = self.waiters.keys().copied().collect();
+        self.may_overtake = false;
+        let turn = self.turn.as_ref().map(|turn| turn.claim.key);
+        let others = self.waiters.keys().filter(|key| Some(**key) != turn);
+        let mut keys: Vec<_> = others.copied().collect();
         if self.is_newest_first {
             keys.reverse();
         }
@@ -139,16 +216,46 @@ impl<T> Ledger<T> {
         Some((self.waiters.remove(&key)?.token, held))
     }
 
-    /// The waiter that rule 3 protects.
-    fn protected(&self) -> Option<Key> {
-        let first_large = Key {
-            is_large: true,
-            id: 0,
-        };
-        let (key, oldest) = self.waiters.range(first_large..).next()?;
-        let required = oldest.claim.required();
-        (required > self.total - self.used && required <= self.total - self.incomplete)
-            .then_some(*key)
+    /// Gives the turn to a waiter if none has it, and grants that waiter's whole need if it is free.
+    fn try_grant_turn(&mut self) -> Option<(T, usize)> {
+        if self.turn.is_none() {
+            let first_large = Key {
+                is_large: true,
+                id: 0,
+            };
+            let mut large = self.waiters.range(first_large..).map(|(_, one)| one.claim);
+            let (claim, next_rule) = match self.next_rule {
+                Rule::Oldest => (large.next()?, Rule::Newest),
+                Rule::Newest => (large.next_back()?, Rule::OldestEstablished),
+                Rule::OldestEstablished => {
+                    let established = large.clone().find(|claim| claim.is_established);
+                    (established.or_else(|| large.next())?, Rule::Oldest)
+                }
+            };
+            self.turn = Some(Turn::new(claim));
+            self.next_rule = next_rule;
+        }
+        let free = self.total - self.used;
+        let Turn { claim, .. } = self.turn.take_if(|turn| turn.claim.required() <= free)?;
+        let token = self.waiters.remove(&claim.key)?.token;
+        Some((token, self.charge(claim, claim.need)))
+    }
+
+    /// Raises what a request holds to `held`, and returns that.
+    const fn charge(&mut self, claim: Claim, held: usize) -> usize {
+        self.used += held - claim.held;
+        self.incomplete += held - claim.held;
+        self.partial -= claim.held;
+        if held < claim.need {
+            self.partial += held;
+        }
+        held
+    }
+
+    /// Whether the waiter with the turn waits only for complete requests.
+    fn is_draining(&self) -> bool {
+        let turn = self.turn.as_ref();
+        turn.is_some_and(|turn| turn.claim.required() <= self.total - self.incomplete)
     }
 }
 
@@ -169,59 +276,115 @@ mod tests {
             need,
             headroom: if need > 1 { need.min(10) } else { 0 },
             held: 0,
+            is_established: false,
         }
+    }
+
+    /// A request that holds `held` bytes is answered or disconnected.
+    fn end<T>(ledger: &mut Ledger<T>, claim: Claim, held: usize) {
+        ledger.complete(Claim { held, ..claim });
+        ledger.release(claim.key, held);
     }
 
     #[test]
     fn only_the_step_is_charged_and_smaller_requests_pass_a_stalled_sender() {
         let mut ledger = Ledger::new(TOTAL);
-        assert_eq!(ledger.try_grow(claim(0, 80), 20), Some(20));
-        assert_eq!(ledger.used(), 20);
-        assert_eq!(ledger.try_grow(claim(1, 80), 20), None);
-        ledger.wait(claim(1, 80), 20, "second");
-        assert_eq!(ledger.try_grow(claim(2, 30), 30), Some(30));
-        ledger.complete(20 + 30);
-        ledger.release(20 + 30);
-        assert_eq!(ledger.grant(), [("second", 20)]);
+        assert_eq!(ledger.try_grow(claim(0, 70), 5), Some(5));
+        assert_eq!(ledger.try_grow(claim(1, 70), 70), Some(70));
+        assert_eq!(ledger.try_grow(claim(2, 70), 70), None);
+        ledger.wait(claim(2, 70), 70, "second");
+        assert_eq!(ledger.grant(), []);
+        assert!(ledger.is_waiting_for_senders());
+        assert_eq!(ledger.try_grow(claim(3, 8), 8), Some(8));
+        end(&mut ledger, claim(1, 70), 70);
+        assert_eq!(ledger.grant(), [("second", 70)]);
     }
 
     #[test]
     fn a_waiter_behind_complete_requests_is_overtaken_only_by_small_ones() {
         let mut ledger = Ledger::new(TOTAL);
-        assert_eq!(ledger.try_grow(claim(0, 40), 40), Some(40));
-        ledger.complete(40);
-        ledger.wait(claim(1, 80), 80, "large");
+        let first = claim(0, 40);
+        assert_eq!(ledger.try_grow(first, 40), Some(40));
+        ledger.complete(Claim { held: 40, ..first });
+        ledger.wait(claim(1, 75), 75, "large");
+        assert_eq!(ledger.grant(), []);
         assert_eq!(ledger.try_grow(claim(2, 5), 5), None);
         ledger.wait(claim(2, 5), 5, "later");
         assert_eq!(ledger.grant(), []);
+        assert!(!ledger.is_waiting_for_senders());
         assert_eq!(ledger.try_grow(claim(3, 1), 1), Some(1));
-        ledger.release(40);
-        assert_eq!(ledger.grant(), [("large", 80), ("later", 5)]);
+        ledger.release(first.key, 40);
+        assert_eq!(ledger.grant(), [("large", 75), ("later", 5)]);
     }
 
     #[test]
-    fn the_newest_waiter_does_not_wait_for_all_stalled_senders_before_it() {
+    fn a_new_request_of_any_size_waits_for_few_of_a_thousand_stalled_senders() {
+        let sizes = [3, 12, 30, 75];
+        for (stalled, need) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
+            let mut ledger = Ledger::new(TOTAL);
+            // Each request takes one byte, and then its whole need.
+            let ask = |ledger: &mut Ledger<Claim>, claim: Claim| {
+                let wanted = if claim.held == 0 { 1 } else { claim.need };
+                let held = ledger.try_grow(claim, wanted);
+                if held.is_none() {
+                    ledger.wait(claim, wanted, claim);
+                }
+                held.map(|held| (claim, held))
+            };
+            let requests = (0..1000).map(|id| claim(id, stalled));
+            let mut running: Vec<_> = requests.chain([claim(1000, need)]).collect();
+            let rounds = (0..).find(|_| {
+                let mut holders = Vec::new();
+                while !running.is_empty() {
+                    let (whole, partial): (Vec<Claim>, Vec<Claim>) =
+                        running.iter().partition(|claim| claim.held == claim.need);
+                    holders.extend(whole);
+                    let grown = partial.into_iter().filter_map(|c| ask(&mut ledger, c));
+                    let mut grown: Vec<_> = grown.collect();
+                    grown.extend(ledger.grant());
+                    running = Vec::from_iter(grown.into_iter().map(holding));
+                }
+                // A round ends when the senders that have their memory are disconnected.
+                for claim in &holders {
+                    end(&mut ledger, *claim, claim.held);
+                    running.extend(ledger.grant().into_iter().map(holding));
+                }
+                assert!(!holders.is_empty(), "deadlock");
+                holders.iter().any(|claim| claim.key.id == 1000)
+            });
+            assert!(rounds <= Some(4), "{stalled}, {need}: {rounds:?} rounds");
+        }
+    }
+
+    #[test]
+    fn an_established_connection_gets_its_turn_between_senders_that_keep_reconnecting() {
         let mut ledger = Ledger::new(TOTAL);
-        for id in 0..2 {
-            assert_eq!(ledger.try_grow(claim(id, 40), 40), Some(40));
+        let mut running = claim(0, 75);
+        assert_eq!(ledger.try_grow(running, 75), Some(75));
+        for id in 1..100 {
+            let waiter = Claim {
+                is_established: id == 50,
+                ..claim(id, 75)
+            };
+            ledger.wait(waiter, 75, waiter);
         }
-        for id in 2..50 {
-            ledger.wait(claim(id, 40), 40, id);
-        }
-        let mut evict_one = || {
-            ledger.complete(40);
-            ledger.release(40);
-            ledger.grant()
-        };
-        assert_eq!(evict_one(), [(2, 40)]);
-        assert_eq!(evict_one(), [(49, 40)]);
+        let turns = [(); 3].map(|()| {
+            end(&mut ledger, running, 75);
+            running = ledger.grant()[0].0;
+            running.key.id
+        });
+        assert_eq!(turns, [1, 99, 50]);
+    }
+
+    fn holding((claim, held): (Claim, usize)) -> Claim {
+        Claim { held, ..claim }
     }
 
     proptest! {
         /// The clients send in any order, and each request ends once it is complete.
         #[test]
         fn requests_of_any_sizes_all_finish_within_the_pool(
-            needs in prop::collection::vec(1..=90_usize, 1..30),
+            needs in prop::collection::vec(1..=75_usize, 1..30),
             choices in prop::collection::vec((any::<usize>(), 1..40_usize), 3000),
         ) {
             let mut ledger = Ledger::new(TOTAL);
@@ -233,8 +396,7 @@ mod tests {
                 let mut claim = running.swap_remove(choice % running.len());
                 let wanted = (claim.held + step).min(claim.need);
                 if claim.held == claim.need {
-                    ledger.complete(claim.held);
-                    ledger.release(claim.held);
+                    end(&mut ledger, claim, claim.held);
                 } else if let Some(held) = ledger.try_grow(claim, wanted) {
                     claim.held = held;
                     running.push(claim);
@@ -242,11 +404,11 @@ mod tests {
                     ledger.wait(claim, wanted, claim);
                 }
                 let granted = ledger.grant().into_iter();
-                running.extend(granted.map(|(claim, held)| Claim { held, ..claim }));
+                running.extend(granted.map(holding));
                 prop_assert!(ledger.used() <= TOTAL);
             }
             prop_assert!(ledger.waiters.is_empty(), "deadlock: {ledger:?}");
-            prop_assert_eq!(ledger.used(), 0);
+            prop_assert_eq!((ledger.used, ledger.incomplete, ledger.partial), (0, 0, 0));
         }
     }
 }

@@ -16,7 +16,7 @@ fn metadata(body: &[u8]) -> Vec<u8> {
 }
 
 /// Kafka 4.3.1 was sent the same bytes. It closes without an answer on all of these but two: a
-/// Metadata request of 100 MiB is answered, and an array of a negative count is read as null
+/// Metadata request of 100 MiB, which is too large for this budget, is answered, and an array of a negative count is read as null
 /// (`docs/compatibility.md`).
 fn hostile() -> Vec<(&'static str, Vec<u8>)> {
     let named = |name: &[u8]| [&1_i32.to_be_bytes()[..], name].concat();
@@ -85,7 +85,7 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
     expect![[r#"
         negative size: invalid request size of -1 bytes
         size 0: invalid request size of 0 bytes
-        size of 2 GiB: a request of 2147483647 bytes for API key 0 exceeds the limit of 16777216
+        size of 2 GiB: a request of 2147483647 bytes for API key 0 exceeds the limit of 26214400
         size below a header: invalid request size of 2 bytes
         unknown api: unknown API key 999
         an api for brokers only: AlterPartition version 2 is not supported
@@ -103,7 +103,7 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
         26 million tags: malformed ApiVersions request: tagged fields at byte 2 bring the tag count to 26000000, above the limit of 10000
         26 million tags in the header: malformed request header: tagged fields at byte 10 bring the tag count to 26000000, above the limit of 10000
         2^31 topics to delete: malformed DeleteTopics request: array at byte 5 is truncated: 2147483646 bytes expected, 0 left
-        a metadata request of 100 MiB: a request of 104857600 bytes for API key 3 exceeds the limit of 8388608
+        a metadata request of 100 MiB: a request of 104857600 bytes for API key 3 exceeds the limit of 26214400
     "#]].assert_eq(&table);
     assert!(node.is_alive());
     assert_serves(&node.kafka).await;

@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use super::raise_open_files;
 use crate::node::{Node, data_dir};
-use crate::wire::{READ_MAX, assert_serves};
+use crate::wire::{READ_MAX, assert_serves, connect};
 
-const CONNECTIONS: usize = 5_000;
+/// More than the default memory budget alone has space for.
+const CONNECTIONS: usize = 7_000;
 
 /// A new client is served within a second. The test allows five, for a busy machine; a node that did
 /// not accept would never answer.
 #[tokio::test]
-async fn five_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
+async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
     raise_open_files();
     let dir = data_dir();
     let node = Node::start(dir.path());
@@ -39,4 +40,19 @@ async fn five_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_
     let line = node.wait_for_line("event=\"connection_refused\"");
     let reason = "closing a client connection: no more bytes of the request arrived for 30 s";
     assert!(line.contains(reason), "{line}");
+}
+
+#[test]
+fn stalled_http_clients_make_way_for_a_health_check() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    let stalled: Vec<TcpStream> = (0..200).map(|_| connect(&node.http)).collect();
+    assert!(node.get("/livez").starts_with("HTTP/1.1 200"));
+    assert_eq!((&stalled[0]).read(&mut [0]).unwrap(), 0);
+    // Before the timeout for a request, which closes all of them.
+    let mut newest = &stalled[199];
+    newest.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+    let mut response = String::new();
+    newest.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }

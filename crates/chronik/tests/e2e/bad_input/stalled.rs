@@ -107,3 +107,29 @@ async fn a_parked_fetch_gives_its_memory_to_requests_that_wait() {
     assert_eq!(written, Some((0, 0)));
     assert!(consumer.read_i32().await.unwrap() > 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_request_does_not_wait_for_all_half_sent_ones_before_it() {
+    let dir = data_dir();
+    let node = start_with_budget(&dir, 32 * MIB, "");
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    create_topic(&connection, "large", &[("max.message.bytes", "9000000")]).await;
+    let mut stalled = stall(&node, 400, PRODUCE, 2 * MIB, 160 << 10).await;
+    let written = produce(&connection, "large", batch(Codec::None, &vec![7; 5 * MIB])).await;
+    assert_eq!(written, Some((0, 0)));
+    let disconnected = std::iter::from_fn(|| stalled.try_join_next()).count();
+    assert!(disconnected < 200, "it waited for {disconnected} senders");
+}
+
+#[tokio::test]
+async fn the_idle_timeout_does_not_cut_off_a_request_that_is_arriving() {
+    let dir = data_dir();
+    let node = start_with_budget(&dir, 16 * MIB, "\"connections.max.idle.ms\" = 1000");
+    let request = frame(&header(18, 0));
+    let mut client = TcpStream::connect(&node.kafka).await.unwrap();
+    client.write_all(&request[..9]).await.unwrap();
+    let mut idle = TcpStream::connect(&node.kafka).await.unwrap();
+    assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+    client.write_all(&request[9..]).await.unwrap();
+    assert!(client.read_i32().await.unwrap() > 0);
+}

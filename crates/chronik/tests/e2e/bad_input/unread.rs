@@ -1,14 +1,17 @@
 //! Clients that ask and never read their answers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
 use chronik_protocol::{Codec, encode_request};
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpSocket;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
 
 use super::{assert_bounded, start_with_budget};
-use crate::node::data_dir;
+use crate::node::{Node, data_dir};
 use crate::wire::{assert_serves, batch, create_topic, fetch_request, produce, read_all};
 
 /// The pool of replies is five sixteenths of it, and one fetch takes a quarter of that at most.
@@ -19,43 +22,103 @@ const GROUP: i8 = 32;
 
 const TOO_SLOW: &str = "of its response in 1 s while other requests wait for memory";
 
+/// A connection with a small receive buffer.
+async fn connect(address: &str) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(4 << 10).unwrap();
+    socket.connect(address.parse().unwrap()).await.unwrap()
+}
+
 /// A client with little room in its kernel that writes requests for as long as it can, and reads
 /// nothing; it ends when it is cut off, or with its test.
 async fn never_reading(address: String, request: Bytes) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_recv_buffer_size(4 << 10).unwrap();
-    let mut stream = socket.connect(address.parse().unwrap()).await.unwrap();
+    let mut stream = connect(&address).await;
     while stream.write_all(&request).await.is_ok() {}
 }
 
-/// Six unread fetches take the whole pool of replies. A consumer that waits for memory gets it
-/// within seconds, not after the half minute that an unread reply may otherwise stay.
+/// Creates a topic of `count` batches with a value of `size` bytes each.
+async fn fill(node: &Node, topic: &str, count: i64, size: usize) -> Connection {
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    create_topic(&connection, topic, &[]).await;
+    for offset in 0..count {
+        let records = batch(Codec::None, &vec![7; size]);
+        let written = produce(&connection, topic, records).await;
+        assert_eq!(written, Some((0, offset)));
+    }
+    connection
+}
+
+fn fetch(topic: &str, max_bytes: i32) -> Bytes {
+    let request = fetch_request(topic, 0, max_bytes);
+    encode_request(1, None, 11, &request).unwrap().into_bytes()
+}
+
+/// The pool holds 22 of these responses as copies. A consumer does not wait until the clients before
+/// it have had their turn and are disconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
+    const CLIENTS: usize = 120;
+    let dir = data_dir();
+    let node = start_with_budget(&dir, 4 * BUDGET, "");
+    let connection = fill(&node, "unread", 4, 900 << 10).await;
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = connect(&node.kafka).await;
+        // A batch above the limit of its fetch is copied; others are sent from their file.
+        let requests = fetch("unread", 800 << 10).repeat(8);
+        client.write_all(&requests).await.unwrap();
+        clients.push(client);
+    }
+    for client in &clients {
+        client.readable().await.unwrap();
+    }
+    assert_eq!(read_all(&connection, "unread").await.len(), 4);
+    let open = node.metric("chronik_connections");
+    assert!(open > (CLIENTS / 2) as f64, "only {open} clients are left");
+    assert_bounded(&node, 4 * BUDGET);
+}
+
+/// kafka-go stops reading a response while the application does not take its messages.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_consumer_stays_connected_while_clients_that_hold_the_memory_are_disconnected() {
+    const FETCHES: usize = 8;
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
-    let connection = Connection::connect(&node.kafka).await.unwrap();
-    create_topic(&connection, "unread", &[]).await;
-    let value = vec![7_u8; 900 << 10];
-    for offset in 0..4 {
-        let records = batch(Codec::None, &value);
-        let answer = produce(&connection, "unread", records).await;
-        assert_eq!(answer, Some((0, offset)));
-    }
-    // A batch above the limit of its fetch is copied; others are sent from their file.
-    let fetch = encode_request(1, None, 11, &fetch_request("unread", 0, 800 << 10))
-        .unwrap()
-        .into_bytes();
-    for _ in 0..9 {
-        tokio::spawn(never_reading(node.kafka.clone(), fetch.clone()));
-    }
-    // Three of them wait for memory already.
+    fill(&node, "zero-copy", 4, 900 << 10).await;
+    fill(&node, "copied", 1, 60 << 10).await;
+    let mut paused = connect(&node.kafka).await;
+    let requests = fetch("zero-copy", 1 << 20).repeat(FETCHES);
+    paused.write_all(&requests).await.unwrap();
+    paused.readable().await.unwrap();
+    // Each holds 20 copies of the batch, which is too small to be sent from its file.
+    let mut request = fetch_request("copied", 0, 2 << 20);
+    request.topics = vec![request.topics[0].clone(); 20];
+    let request = encode_request(1, None, 11, &request).unwrap().into_bytes();
+    let address = node.kafka.clone();
+    // Clients keep arriving, because the pool may never be short for any fixed number of them.
+    let arrivals = tokio::spawn(async move {
+        let mut others = JoinSet::new();
+        loop {
+            others.spawn(never_reading(address.clone(), request.clone()));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
     node.wait_for_line(TOO_SLOW);
-    for _ in 0..3 {
-        assert_eq!(read_all(&connection, "unread").await.len(), 4);
+    arrivals.abort();
+    for _ in 0..FETCHES {
+        let size = usize::try_from(paused.read_i32().await.unwrap()).unwrap();
+        paused.read_exact(&mut vec![0; size]).await.unwrap();
     }
-    node.wait_for_line(TOO_SLOW);
     assert_bounded(&node, BUDGET);
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_read_is_disconnected_at_the_idle_timeout() {
+    let dir = data_dir();
+    let node = start_with_budget(&dir, BUDGET, "\"connections.max.idle.ms\" = 2000");
+    fill(&node, "unread", 1, 900 << 10).await;
+    never_reading(node.kafka.clone(), fetch("unread", 1 << 20)).await;
+    node.wait_for_line("the client read nothing of its response for 2 s");
 }
 
 /// A reply that is not a fetch brings no room of its own: unread, it takes that of connections.
@@ -78,7 +141,8 @@ async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
     for _ in 0..32 {
         tokio::spawn(never_reading(node.kafka.clone(), request.clone()));
     }
-    node.wait_for_line("bytes of its response, and the memory budget cannot hold them");
+    // A client is disconnected either for being slow or because the pool is full.
+    node.wait_for_line("bytes of its response");
     assert_serves(&node.kafka).await;
     assert_bounded(&node, BUDGET);
 }

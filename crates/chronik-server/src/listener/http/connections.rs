@@ -1,0 +1,118 @@
+//! The HTTP listener's connections: limited in number, in memory and in time. Keeps I14.
+//!
+//! A connection serves one request. When all slots are taken, the oldest connection makes way, first
+//! among those that have sent no request, so that stalled clients cannot fail a health check.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use chronik_io::net::real::TcpListener;
+use chronik_io::task;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinHandle;
+
+const CONNECTIONS_MAX: usize = 128;
+/// The size of a request's line and headers.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// The time for a client to send them.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time until the client must have read the response too.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An open connection; closed when dropped.
+struct Connection {
+    task: JoinHandle<()>,
+    has_request: Arc<AtomicBool>,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Accepts and serves connections until it is aborted.
+pub(super) async fn accept(listener: TcpListener, router: Router) {
+    let mut open: VecDeque<Connection> = VecDeque::new();
+    loop {
+        let socket = match listener.accept().await {
+            Ok((socket, _)) => socket,
+            // EINVAL: the socket no longer listens.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                tracing::error!(event = "http_ended", %error, "the HTTP server for health checks and metrics failed");
+                return;
+            }
+            Err(error) => {
+                tracing::warn!(event = "accept_failed", listener = "http", %error, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        open.retain(|connection| !connection.task.is_finished());
+        if open.len() >= CONNECTIONS_MAX {
+            let is_silent = |one: &Connection| !one.has_request.load(Ordering::Relaxed);
+            let oldest = open.iter().position(is_silent).unwrap_or(0);
+            open.remove(oldest);
+        }
+        let has_request = Arc::new(AtomicBool::new(false));
+        let served = serve(socket, router.clone(), Arc::clone(&has_request));
+        open.push_back(Connection {
+            task: task::spawn_isolated(served, || ()),
+            has_request,
+        });
+        // The new connection reads its request before a burst of others can displace it.
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn serve(
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    has_request: Arc<AtomicBool>,
+) {
+    let pages = TowerToHyperService::new(router);
+    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        has_request.store(true, Ordering::Relaxed);
+        pages.call(request)
+    });
+    let connection = http1::Builder::new()
+        .keep_alive(false)
+        .max_buf_size(REQUEST_BYTES_MAX)
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .serve_connection(TokioIo::new(socket), service);
+    // A client's failure or timeout concerns only that client.
+    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_does_not_finish_its_request_or_read_the_response_is_disconnected() {
+        let page = axum::routing::get(async || "x".repeat(1 << 20));
+        let router = Router::new().route("/", page);
+        for (sent, limit) in [
+            ("GET / HT", REQUEST_TIMEOUT),
+            ("GET / HTTP/1.1\r\n\r\n", CONNECTION_TIMEOUT),
+        ] {
+            let (mut client, server) = tokio::io::duplex(1024);
+            client.write_all(sent.as_bytes()).await.unwrap();
+            let mut served = Box::pin(serve(server, router.clone(), Arc::default()));
+            let early = tokio::time::timeout(limit / 2, &mut served).await;
+            assert!(early.is_err(), "{sent}");
+            assert!(tokio::time::timeout(limit, served).await.is_ok(), "{sent}");
+        }
+    }
+}
