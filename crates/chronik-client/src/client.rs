@@ -8,6 +8,7 @@ mod admin;
 mod configs;
 mod groups;
 mod log;
+mod operations;
 mod status;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,10 @@ pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
 pub use log::{
     CompactionProgress, CompactionState, ListedOffset, NextDeletion, OffsetSpec, PartitionStorage,
+};
+pub use operations::{
+    DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
+    Unplaced,
 };
 pub use status::{
     NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,

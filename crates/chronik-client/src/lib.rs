@@ -24,6 +24,10 @@ pub use client::{
     NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
     RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
+pub use client::{
+    DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
+    Unplaced,
+};
 pub use connection::{Connection, ConnectionOptions};
 pub use error::ClientError;
 pub use fetcher::{FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop};

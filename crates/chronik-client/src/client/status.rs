@@ -252,10 +252,10 @@ impl Client {
         &self,
         addr: Option<&str>,
     ) -> Result<BTreeMap<String, ReplicatedTopic>, ClientError> {
-        // Asked first: whoever gets in sync until the topics are told does not seem to lag then. A Kafka
-        // without a controller does not tell.
-        let moving = m::ListPartitionReassignmentsRequest::default();
-        let moving = self.ask_at(addr, &moving).await;
+        // Listed before and after the topics, so that a new replica does not seem to lag if its move
+        // ends or begins in between. A Kafka without a controller does not list them.
+        let list = m::ListPartitionReassignmentsRequest::default();
+        let before = self.ask_at(addr, &list).await.ok();
         let mut topics = BTreeMap::<String, ReplicatedTopic>::new();
         let mut request = m::DescribeTopicPartitionsRequest {
             response_partition_limit: PAGE,
@@ -283,7 +283,12 @@ impl Client {
                 partition_index: next.partition_index,
             });
         }
-        for topic in moving.map(|told| told.topics).unwrap_or_default() {
+        let after = match &before {
+            Some(listed) if listed.error_code == 0 => self.ask_at(addr, &list).await.ok(),
+            _ => None,
+        };
+        let moving = before.into_iter().chain(after);
+        for topic in moving.flat_map(|listed| listed.topics) {
             let known = topics.get_mut(topic.name.as_str());
             let Some(known) = known.map(|known| &mut known.partitions) else {
                 continue;
@@ -354,7 +359,7 @@ fn replicated(
     }
 }
 
-fn nodes(ids: Vec<i32>) -> Vec<NodeId> {
+pub(super) fn nodes(ids: Vec<i32>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId::new).collect()
 }
 

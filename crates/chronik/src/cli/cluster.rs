@@ -4,11 +4,17 @@
 //! Absent: TLS and passwords; and any retry beyond the client's own.
 
 mod address;
+mod can_restart;
 mod elect_leaders;
 mod health;
+mod moves;
+mod nodes;
+pub(super) mod operate;
 mod overview;
 mod partitions;
+mod quorum;
 mod status;
+mod upgrade;
 
 use std::future::Future;
 use std::time::Duration;
@@ -24,10 +30,14 @@ use super::{Failure, Outcome};
 /// The commands about the cluster itself.
 pub(super) fn command() -> Command {
     Command::new("cluster")
-        .about("Check cluster health and run leader elections")
+        .about("Check cluster health, add and remove nodes, move replicas and upgrade")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(status::command())
+        .subcommands(nodes::commands())
+        .subcommands(moves::commands())
+        .subcommand(can_restart::command())
+        .subcommand(upgrade::command())
         .subcommand(elect_leaders::command())
 }
 
@@ -35,7 +45,13 @@ pub(super) fn run_command(args: &ArgMatches) -> Outcome {
     match args.subcommand() {
         Some(("status", args)) => run(status::run(args, &address::find(args)?)),
         Some(("elect-leaders", args)) => run(elect_leaders::run(args, &address::find(args)?)),
-        _ => unreachable!("clap requires one of the subcommands"),
+        Some(("rebalance", args)) => run(moves::rebalance(args, &address::find(args)?)),
+        Some(("reassign", args)) => run(moves::reassign(args, &address::find(args)?)),
+        Some(("moves", args)) => run(moves::moves(args, &address::find(args)?)),
+        Some(("can-restart", args)) => run(can_restart::run(args, &address::find(args)?)),
+        Some(("upgrade", args)) => run(upgrade::run(args, &address::find(args)?)),
+        Some((name, args)) => run(nodes::run(name, args, &address::find(args)?)),
+        None => unreachable!("clap requires one of the subcommands"),
     }
 }
 

@@ -1,10 +1,10 @@
 //! `chronik topic create|list|describe|alter|delete`.
 //!
-//! Absent: reassigning replicas, and settings of anything but topics.
+//! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
 
 mod describe;
 
-use chronik_client::{Client, ConfigChange, IfMissing, NewTopic};
+use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
 use chronik_io::ExitCode;
 use chronik_server::settings::Scope;
 use chronik_types::ErrorCode;
@@ -15,6 +15,7 @@ use super::config::remarks;
 use super::output::{Output, table};
 use super::{Failure, Outcome, cluster};
 use cluster::explain;
+use cluster::operate::{self, Mode};
 
 pub(super) fn command() -> Command {
     Command::new("topic")
@@ -86,8 +87,12 @@ fn create_command() -> Command {
 }
 
 fn alter_command() -> Command {
+    // A refused change of the replication factor must not leave another change behind.
+    const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
+    let move_options = operate::move_options().into_iter();
+    let move_options = move_options.chain([operate::json_flag()]);
     Command::new("alter")
-        .about("Add partitions to a topic or change its settings")
+        .about("Add partitions to a topic, or change its settings or its replication factor")
         .arg(Arg::new("NAME").required(true).help("Topic name"))
         .arg(partitions_arg(
             "New total number of partitions; can only be increased",
@@ -100,9 +105,19 @@ fn alter_command() -> Command {
                 .action(ArgAction::Append)
                 .help("Remove a topic setting, reverting to the default; repeatable"),
         )
+        .arg(
+            Arg::new("replication-factor")
+                .long("replication-factor")
+                .value_name("N")
+                .value_parser(value_parser!(i16).range(1..))
+                .conflicts_with_all(OTHER_CHANGES)
+                .help("New number of replicas of each partition; the options below apply only to this change"),
+        )
+        .args(move_options.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .group(
             ArgGroup::new("change")
-                .args(["partitions", "config", "delete-config"])
+                .args(OTHER_CHANGES)
+                .arg("replication-factor")
                 .multiple(true)
                 .required(true),
         )
@@ -268,6 +283,10 @@ async fn alter(args: &ArgMatches) -> Outcome {
     if let Err(error) = client.topic(&topic, IfMissing::Fail).await {
         return Err(cluster::explain_existing(&client, &error).await);
     }
+    if let Some(factor) = args.get_one::<i16>("replication-factor") {
+        let operation = Operation::SetReplicationFactor(topic, *factor);
+        return operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await;
+    }
     // Settings first: they are refused as a whole, and more partitions cannot be taken back.
     if !changes.is_empty() {
         client
@@ -371,6 +390,14 @@ mod tests {
         assert!(parse(&["topic", "alter", "t"]).is_err());
         assert!(parse(&["topic", "alter", "t", "--delete-config", "retention.ms"]).is_ok());
         assert!(parse(&["topic", "alter", "t", "--partitions", "0"]).is_err());
+    }
+
+    #[test]
+    fn a_dry_run_is_refused_for_changes_that_have_none() {
+        let parse = |line: &str| command().try_get_matches_from(line.split(' '));
+        assert!(parse("topic alter t --replication-factor 2 --dry-run").is_ok());
+        assert!(parse("topic alter t --partitions 2 --dry-run").is_err());
+        assert!(parse("topic alter t --replication-factor 2 --config a=b").is_err());
     }
 
     #[test]

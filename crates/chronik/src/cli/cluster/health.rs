@@ -3,15 +3,18 @@
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
 //! sync than it has. A remark does not: topics that were made with one replica, clocks that differ, a
-//! node that only this machine cannot reach, or that follows the metadata and is no broker.
+//! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
+//! upgrade. Nor does a warning: too few voters.
 
 use std::fmt;
 use std::time::Duration;
 
-use chronik_client::ReplicatedPartition;
+use chronik_client::{QuorumReplica, ReplicatedPartition};
 use chronik_types::{NodeId, PartitionId};
 
 use super::overview::{Node, Overview};
+use super::quorum::single_point_of_failure;
+use super::upgrade::Levels;
 
 /// A member of the quorum that did not answer for longer is silent.
 const SILENT: Duration = Duration::from_secs(5);
@@ -26,6 +29,7 @@ const NAMED: usize = 5;
 #[derive(Debug, Default)]
 pub(super) struct Health {
     pub(super) problems: Vec<String>,
+    pub(super) warnings: Vec<String>,
     pub(super) remarks: Vec<String>,
     /// The worst first.
     pub(super) partitions: Vec<Ailing>,
@@ -134,6 +138,12 @@ impl Health {
                 }
             }
         }
+        health.warnings.extend(single_point_of_failure(overview));
+        let levels = overview.operations.as_ref().map(Levels::of);
+        health
+            .remarks
+            .extend(levels.and_then(|levels| levels.pending()));
+        health.remarks.extend(stalled_drains(overview));
         health.remarks.extend(followers(overview));
         health.remarks.extend(unreplicated_topics(overview));
         health.remarks.extend(clocks(overview));
@@ -335,6 +345,15 @@ fn emptied(overview: &Overview) -> Option<String> {
     })
 }
 
+/// Drains and removals that do not proceed.
+fn stalled_drains(overview: &Overview) -> Vec<String> {
+    let remark = |id: &NodeId| {
+        let stall = overview.state_of(*id)?.stall.as_ref()?;
+        Some(format!("the drain of node {id} is stalled: {stall}"))
+    };
+    overview.nodes.keys().filter_map(remark).collect()
+}
+
 /// Nodes that have the metadata and are no brokers. Nothing rests on them.
 fn followers(overview: &Overview) -> Vec<String> {
     let nodes = overview.nodes.iter();
@@ -369,7 +388,11 @@ fn unreplicated_topics(overview: &Overview) -> Option<String> {
     let topics: Vec<_> = topics.map(|(name, _)| name.as_str()).collect();
     (!topics.is_empty()).then(|| {
         let them = names(&topics);
-        format!("topics with replication factor 1, unavailable if that broker is down: {them}; add replicas with kafka-reassign-partitions")
+        let tool = match overview.operations {
+            Some(_) => "`chronik topic alter TOPIC --replication-factor 3`",
+            None => "kafka-reassign-partitions",
+        };
+        format!("topics with replication factor 1, unavailable if that broker is down: {them}; add replicas with {tool}")
     })
 }
 
@@ -437,6 +460,18 @@ impl Overview {
             Err(_) if node.is_empty() => Some("has an empty directory"),
             Err(_) => None,
         }
+    }
+
+    /// Whether a member of the quorum is fenced, or the controller does not hear from it.
+    pub(super) fn is_down(&self, replica: &QuorumReplica) -> bool {
+        let id = replica.node;
+        let registered = self.nodes.get(&id).and_then(|n| n.registered.as_ref());
+        let is_silent = match replica.heard_ago {
+            Some(ago) => ago > SILENT,
+            None => !self.has_heard_a_leader(id),
+        };
+        let is_leader = self.quorum.as_ref().is_ok_and(|quorum| quorum.leader == id);
+        !is_leader && (is_silent || registered.is_some_and(|registered| registered.fenced))
     }
 
     /// Whether a node has the metadata without a vote, and is no broker: it is joining or was removed.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{
-    Client, ClientError, NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode,
-    ReplicatedTopic,
+    Client, ClientError, NodeDisk, NodeImage, NodeState, Operations, Quorum, QuorumReplica,
+    RegisteredNode, ReplicatedTopic,
 };
 use chronik_types::{NodeId, PartitionId};
 use tokio::task::JoinSet;
@@ -29,6 +29,8 @@ pub(super) struct Overview {
     pub(super) topics: BTreeMap<String, ReplicatedTopic>,
     /// Addresses that were named, where nodes of other clusters answer, with the ids of these.
     pub(super) strangers: BTreeMap<String, String>,
+    /// `None` if no node that responds is recent enough to describe them.
+    pub(super) operations: Option<Operations>,
 }
 
 /// A node, registered or of the quorum, or both.
@@ -66,6 +68,17 @@ impl Overview {
             ask_all(client, registered, &topics),
             strangers(client, named, known)
         );
+        let responding = nodes
+            .values()
+            .filter(|node| matches!(node.image, Some(Ok(_))));
+        let responding = responding.filter_map(|node| Some(&node.registered.as_ref()?.addr));
+        let mut addresses: Vec<_> = responding.collect();
+        addresses.sort_by_key(|addr| Some(*addr) != leader.as_ref());
+        // The advertised addresses may be unreachable from here.
+        if nodes.values().all(Node::is_silent) {
+            addresses.extend(named.iter().filter(|addr| !strangers.contains_key(*addr)));
+        }
+        let operations = operations(client, &addresses).await;
         for replica in quorum.iter().flat_map(|quorum| &quorum.replicas) {
             let node = nodes.entry(replica.node).or_default();
             // With a new directory a node is there twice; the one that is heard counts.
@@ -80,7 +93,13 @@ impl Overview {
             nodes,
             topics,
             strangers,
+            operations,
         })
+    }
+
+    /// A node's version, and its maintenance and drain state.
+    pub(super) fn state_of(&self, id: NodeId) -> Option<&NodeState> {
+        self.operations.as_ref()?.nodes.get(&id)
     }
 
     /// Whether the nodes are of our kind.
@@ -101,6 +120,19 @@ async fn newest(client: &Client, leader: Option<&str>) -> Option<Known> {
     let nodes = client.describe_nodes(leader).await.ok()?;
     let topics = client.describe_replicas(leader).await.ok()?;
     Some((nodes, topics))
+}
+
+/// The operations from the first of these nodes that describes them.
+async fn operations(client: &Client, addresses: &[&String]) -> Option<Operations> {
+    let first = async {
+        for addr in addresses {
+            if let Ok(operations) = client.operations_at(addr).await {
+                return Some(operations);
+            }
+        }
+        None
+    };
+    tokio::time::timeout(ANSWER_MAX, first).await.ok()?
 }
 
 /// Asks all at once: one that is gone takes its time.

@@ -7,7 +7,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientOptions, ConnectionOptions};
+use chronik_client::{Client, ClientOptions, ConnectionOptions, DrainState, NodeState};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -21,7 +21,9 @@ use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::health::{Ailing, Health, span};
 use super::overview::{Node, Overview};
-use super::{address, connect_to, explain_at, partitions};
+use super::quorum::Voters;
+use super::upgrade::Levels;
+use super::{address, connect_to, explain_at, moves, partitions};
 use crate::logging::rfc3339;
 
 /// Between two looks of `--watch`.
@@ -48,6 +50,10 @@ Node columns:
   LAST CONTACT   time since the node last responded to the controller
   CLOCK SKEW     difference from the controller's clock
   DISK FREE      space left for records; when full, the node rejects writes
+  VERSION        the node's software; unknown while it is down
+  MODE           maintenance: leads only what no other replica can lead
+                 draining, drained: its replicas are moving, or have moved
+                 removing: drains, and then leaves the cluster
 
 Partition states, most severe first:
   offline           no working leader: produce and fetch requests fail
@@ -55,6 +61,7 @@ Partition states, most severe first:
   under min ISR     the ISR is below min.insync.replicas: acks=all fails
   under-replicated  a replica is out of the ISR; clients are not affected
 
+Warnings, notes and modes do not make a cluster unhealthy.
 Exit codes: 0 the cluster is healthy; 1 it is unhealthy or unreachable.
 Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
 
@@ -244,15 +251,22 @@ impl Seen {
                 quorum.leader, quorum.epoch, quorum.high_watermark
             );
         }
+        if let Some(voters) = Voters::of(overview) {
+            text += &format!("quorum: {}\n", voters.text());
+        }
         let topics = overview.topics.values();
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
         let topics = overview.topics.len();
         text += &format!("topics: {topics}, partitions: {partitions}\n");
+        if let Some(operations) = overview.operations.as_ref().filter(|o| !o.moves.is_empty()) {
+            text += &format!("moves: {}\n", moves::summary(&operations.moves));
+        }
         let section = |title: &str, lines: &[String]| {
             let lines = lines.iter().map(|line| format!("{title}: {line}\n"));
             lines.collect::<String>()
         };
         text += &section("problem", &self.health.problems);
+        text += &section("warning", &self.health.warnings);
         text += &section("note", &self.health.remarks);
         text += &format!("\n{}", self.nodes_table());
         if !self.health.partitions.is_empty() {
@@ -262,7 +276,7 @@ impl Seen {
     }
 
     fn nodes_table(&self) -> String {
-        let header = [
+        let mut header = vec![
             "NODE",
             "ADDRESS",
             "STATE",
@@ -272,6 +286,10 @@ impl Seen {
             "CLOCK SKEW",
             "DISK FREE",
         ];
+        let has_operations = self.overview.operations.is_some();
+        if has_operations {
+            header.extend(["VERSION", "MODE"]);
+        }
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.overview.nodes.iter().map(|(id, node)| {
             let replica = node.replica.as_ref();
@@ -279,7 +297,7 @@ impl Seen {
             let others = replica.filter(|_| self.role(*id, node) != Some(CONTROLLER));
             let heard = others.and_then(|replica| replica.heard_ago);
             let clock = self.overview.clock_of(*id);
-            vec![
+            let mut cells = vec![
                 id.to_string(),
                 or_dash(node.registered.as_ref().map(|node| node.addr.clone())),
                 self.state(node).to_owned(),
@@ -291,7 +309,13 @@ impl Seen {
                     true => "full".to_owned(),
                     false => size(disk.usable),
                 })),
-            ]
+            ];
+            if has_operations {
+                let state = self.overview.state_of(*id);
+                cells.push(or_dash(state.and_then(|state| state.version.clone())));
+                cells.push(or_dash(state.and_then(mode)));
+            }
+            cells
         });
         table(&header, &[0, 4, 7], rows)
     }
@@ -324,11 +348,26 @@ impl Seen {
 
     fn json(&self) -> Value {
         let quorum = self.overview.quorum.as_ref().ok();
+        let voters = Voters::of(&self.overview);
+        let operations = self.overview.operations.as_ref();
+        let levels = operations.map(Levels::of);
+        let moving = operations.map(|operations| {
+            let (copied, total) = moves::bytes(&operations.moves);
+            let stalled = operations.moves.iter().filter(|m| m.stall.is_some());
+            json!({
+                "count": operations.moves.len(),
+                "stalled": stalled.count(),
+                "bytes": total,
+                "copied_bytes": copied,
+            })
+        });
         let metadata = quorum.map(|quorum| {
             json!({
                 "controller": quorum.leader.get(),
                 "epoch": quorum.epoch.get(),
                 "high_watermark": quorum.high_watermark.get(),
+                "voters": voters.map(|voters| voters.count),
+                "failures_tolerated": voters.map(Voters::failures_tolerated),
             })
         });
         let nodes = self.overview.nodes.iter();
@@ -338,8 +377,12 @@ impl Seen {
             "cluster_id": self.overview.cluster_id,
             "healthy": self.health.is_good(),
             "problems": self.health.problems,
+            "warnings": self.health.warnings,
             "notes": self.health.remarks,
             "metadata": metadata,
+            "feature_level": levels.as_ref().map(|levels| levels.finalised),
+            "upgrade_pending": levels.as_ref().map(|levels| levels.pending().is_some()),
+            "moves": moving,
             "nodes": nodes,
             "topics": self.overview.topics.len(),
             "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
@@ -351,6 +394,7 @@ impl Seen {
         let millis = |ago: Duration| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         let (registered, replica) = (node.registered.as_ref(), node.replica.as_ref());
         let image = node.image.as_ref().and_then(|image| image.as_ref().ok());
+        let state = self.overview.state_of(id);
         let directory = replica.and_then(|replica| replica.directory);
         json!({
             "node": id.get(),
@@ -366,8 +410,30 @@ impl Seen {
             "clock_ahead_ms": self.overview.clock_of(id).map(|(ahead, _)| ahead),
             "disk_total_bytes": node.disk.map(|disk| disk.total),
             "disk_usable_bytes": node.disk.map(|disk| disk.usable),
+            "version": state.and_then(|state| state.version.as_ref()),
+            "feature_level_max": state.and_then(|state| state.feature_level_max),
+            "maintenance": state.map(|state| state.maintenance),
+            "drain": state.and_then(drain),
+            "replicas": state.map(|state| state.replicas),
+            "leaders": state.map(|state| state.leaders),
         })
     }
+}
+
+const fn drain(state: &NodeState) -> Option<&'static str> {
+    match state.drain {
+        DrainState::Off => None,
+        DrainState::Draining if state.is_leaving() => Some("draining"),
+        DrainState::Draining => Some("drained"),
+        DrainState::Removing => Some("removing"),
+    }
+}
+
+/// What operators have asked of a node.
+fn mode(state: &NodeState) -> Option<String> {
+    let modes = [state.maintenance.then_some("maintenance"), drain(state)];
+    let modes: Vec<_> = modes.into_iter().flatten().collect();
+    (!modes.is_empty()).then(|| modes.join(", "))
 }
 
 /// Skew within the measurement error is shown as none.

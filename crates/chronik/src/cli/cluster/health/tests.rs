@@ -84,6 +84,7 @@ fn healthy() -> Overview {
         nodes: ids.into_iter().map(|id| (id, node(id))).collect(),
         topics: BTreeMap::from([("orders".to_owned(), topic)]),
         strangers: BTreeMap::new(),
+        operations: None,
     }
 }
 

@@ -1,0 +1,169 @@
+//! Cluster operations (OperateCluster, DescribeOperations) and the finalisation of `chronik.version`.
+//!
+//! Any node serves them, so a request goes on to the next node if one is unreachable, has no
+//! controller, or is too old. If all are too old, or are Kafka, the error is [`ClientError::Version`].
+
+mod operation;
+mod state;
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use chronik_protocol::generated as m;
+use chronik_protocol::{ApiKey, Request};
+use chronik_types::{ChronikVersion, ErrorCode};
+
+use super::{Client, IfMissing};
+use crate::ClientError;
+
+pub use operation::{Move, NodeLoad, Operation, Plan, PlannedNode, Unplaced};
+pub use state::{DrainState, MoveProgress, NodeState, Operations};
+
+/// How long one node may take to describe the operations before the next one gets the request.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Client {
+    /// Submits an operation, or with `dry_run` only has it planned. A refusal by the controller is
+    /// part of the plan, not an error.
+    pub async fn operate(&self, operation: &Operation, dry_run: bool) -> Result<Plan, ClientError> {
+        let request = operation.request(dry_run, self.server_timeout_ms());
+        let timeout = self.options().connection.request_timeout;
+        let mut retry = self.retry();
+        let mut may_be_accepted = false;
+        let plan = loop {
+            let note = |error: &ClientError| {
+                // A controller that loses its term may still have committed the operation.
+                may_be_accepted |= error.outcome_unknown() || error.code().is_some();
+            };
+            let read = |_: &str, response| Plan::read(response);
+            match self.ask_each(&request, timeout, read, note).await {
+                Ok(plan) => break plan,
+                Err(error) => retry.again(error).await?,
+            }
+        };
+        let code = plan.refusal.as_ref().and_then(ClientError::code);
+        let is_repeated = may_be_accepted && !dry_run && *operation == Operation::Rebalance;
+        if is_repeated && code == Some(ErrorCode::ReassignmentInProgress) {
+            return Ok(self.running_rebalance().await?.unwrap_or(plan));
+        }
+        Ok(plan)
+    }
+
+    /// What is left of a rebalance that was accepted although its response was lost.
+    async fn running_rebalance(&self) -> Result<Option<Plan>, ClientError> {
+        let moves = self.describe_operations(true).await?.moves.into_iter();
+        let moves = moves.filter(MoveProgress::is_rebalance);
+        let plan = Plan {
+            moves: moves.map(|progress| progress.planned).collect(),
+            ..Plan::default()
+        };
+        Ok((!plan.moves.is_empty()).then_some(plan))
+    }
+
+    /// The current state of the nodes and, if requested, of the moves. Retries while there is no
+    /// controller.
+    pub async fn describe_operations(&self, with_moves: bool) -> Result<Operations, ClientError> {
+        let mut retry = self.retry();
+        loop {
+            match self.poll_operations(with_moves).await {
+                Err(error) => retry.again(error).await?,
+                described => return described,
+            }
+        }
+    }
+
+    /// As [`Self::describe_operations`], but sends each node at most one request.
+    pub async fn poll_operations(&self, include_moves: bool) -> Result<Operations, ClientError> {
+        let request = m::DescribeOperationsRequest { include_moves };
+        let read = |addr: &str, response: m::DescribeOperationsResponse| {
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
+            Ok(Operations::read(addr, response))
+        };
+        let described = self.ask_each(&request, DESCRIBE_TIMEOUT, read, |_| {});
+        let described = described.await?;
+        let known = self.cluster();
+        let mut nodes = described.nodes.iter();
+        if nodes.any(|(id, node)| !node.fenced && !known.brokers.contains_key(id)) {
+            // A long wait may outlast the nodes that were known. After a failure the next poll tries again.
+            let _ = self.refresh(Some(&[]), IfMissing::Fail).await;
+        }
+        Ok(described)
+    }
+
+    /// The nodes and moves as the node at an address knows them, even without a controller.
+    pub async fn operations_at(&self, addr: &str) -> Result<Operations, ClientError> {
+        let request = m::DescribeOperationsRequest {
+            include_moves: true,
+        };
+        let response = self.connection(addr).await?.ask(&request).await?;
+        if response.error_code != ErrorCode::NotController.code() {
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
+        }
+        Ok(Operations::read(addr, response))
+    }
+
+    /// Finalises a level of `chronik.version`, or with `dry_run` checks that this is possible.
+    pub async fn finalise_version(&self, level: i16, dry_run: bool) -> Result<(), ClientError> {
+        let request = m::UpdateFeaturesRequest {
+            timeout_ms: self.server_timeout_ms(),
+            feature_updates: vec![m::update_features_request::FeatureUpdateKey {
+                feature: ChronikVersion::NAME.into(),
+                max_version_level: level,
+                ..Default::default()
+            }],
+            validate_only: dry_run,
+        };
+        self.try_any(&request, |response| {
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::UpdateFeatures, "", response.error_code, message)
+        })
+        .await
+    }
+
+    /// Sends a request to one node after another until a response is final. `on_failure` sees each
+    /// failure that made it go on; the result is the most informative of them.
+    async fn ask_each<R: Request + 'static, T>(
+        &self,
+        request: &R,
+        timeout: Duration,
+        read: impl Fn(&str, R::Response) -> Result<T, ClientError>,
+        mut on_failure: impl FnMut(&ClientError),
+    ) -> Result<T, ClientError> {
+        let started = self.clock().now();
+        let mut failure = ClientError::Options("no bootstrap server given");
+        for addr in self.candidates() {
+            let exchange = async { self.connection(&addr).await?.ask(request).await };
+            let error = match tokio::time::timeout(timeout, exchange).await {
+                Ok(response) => match response.and_then(|response| read(&addr, response)) {
+                    Err(error @ ClientError::Version { .. }) => error,
+                    Err(error) if error.is_retriable() => error,
+                    done => return done,
+                },
+                Err(_) => ClientError::TimedOut {
+                    addr,
+                    api: R::KEY,
+                    after: timeout,
+                },
+            };
+            // The next request begins with the next node.
+            self.0.doubts.fetch_add(1, Ordering::Relaxed);
+            on_failure(&error);
+            failure = std::cmp::max_by_key(failure, error, informativeness);
+            if self.clock().now().since(started) > self.options().patience {
+                break;
+            }
+        }
+        Err(failure)
+    }
+}
+
+/// A node's response says more about the cluster than its version, and that more than its silence.
+const fn informativeness(error: &ClientError) -> u8 {
+    match error {
+        ClientError::Refused { .. } => 2,
+        ClientError::Version { .. } => 1,
+        _ => 0,
+    }
+}

@@ -1,0 +1,248 @@
+//! The request and the response of OperateCluster: an operation and its plan.
+
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated as m;
+use chronik_protocol::generated::operate_cluster_request::{OperatedPartition, OperatedTopic};
+use chronik_types::{ErrorCode, NodeId, PartitionId};
+
+use super::super::status::nodes;
+use crate::{ClientError, NodeDisk};
+
+/// A change that the controller records and carries out.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// Makes a node a voter of the metadata quorum.
+    AddVoter(NodeId),
+    /// Makes a voter an observer.
+    RemoveVoter(NodeId),
+    /// Turns a node's maintenance mode on or off.
+    Maintenance(NodeId, bool),
+    /// Moves all replicas off a node.
+    Drain(NodeId),
+    /// Ends a node's drain or removal.
+    Undrain(NodeId),
+    /// Drains a node, takes its vote away and unregisters it.
+    RemoveNode(NodeId),
+    /// Gives every partition of a topic this number of replicas.
+    SetReplicationFactor(String, i16),
+    /// Gives partitions of a topic the same replicas.
+    Reassign {
+        /// The topic.
+        topic: String,
+        /// Its partitions that are to move.
+        partitions: Vec<PartitionId>,
+        /// Their replicas afterwards, preferred leader first.
+        replicas: Vec<NodeId>,
+    },
+    /// Evens out replicas, bytes and leaders.
+    Rebalance,
+    /// Cancels the moves of these partitions of a topic, or of the whole topic if none is listed.
+    CancelMoves(String, Vec<PartitionId>),
+    /// Cancels all moves and unfinished drains.
+    CancelAllMoves,
+}
+
+impl Operation {
+    /// The node that it is about.
+    pub const fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::AddVoter(node)
+            | Self::RemoveVoter(node)
+            | Self::Maintenance(node, _)
+            | Self::Drain(node)
+            | Self::Undrain(node)
+            | Self::RemoveNode(node) => Some(*node),
+            Self::SetReplicationFactor(..)
+            | Self::Reassign { .. }
+            | Self::Rebalance
+            | Self::CancelMoves(..)
+            | Self::CancelAllMoves => None,
+        }
+    }
+
+    pub(super) fn request(&self, validate_only: bool, timeout_ms: i32) -> m::OperateClusterRequest {
+        let topic = |name: &str, replication_factor, ids: &[PartitionId], replicas: &[NodeId]| {
+            let partition = |id: &PartitionId| OperatedPartition {
+                index: id.get(),
+                replicas: replicas.iter().map(|node| node.get()).collect(),
+            };
+            vec![OperatedTopic {
+                name: name.into(),
+                replication_factor,
+                partitions: ids.iter().map(partition).collect(),
+            }]
+        };
+        let (operation, topics) = match self {
+            Self::AddVoter(_) => (1, Vec::new()),
+            Self::RemoveVoter(_) => (2, Vec::new()),
+            Self::Maintenance(_, true) => (3, Vec::new()),
+            Self::Maintenance(_, false) => (4, Vec::new()),
+            Self::Drain(_) => (5, Vec::new()),
+            Self::Undrain(_) => (6, Vec::new()),
+            Self::RemoveNode(_) => (7, Vec::new()),
+            Self::SetReplicationFactor(name, factor) => (8, topic(name, *factor, &[], &[])),
+            Self::Reassign {
+                topic: name,
+                partitions,
+                replicas,
+            } => (9, topic(name, -1, partitions, replicas)),
+            Self::Rebalance => (10, Vec::new()),
+            Self::CancelMoves(name, partitions) => (11, topic(name, -1, partitions, &[])),
+            Self::CancelAllMoves => (11, Vec::new()),
+        };
+        m::OperateClusterRequest {
+            operation,
+            node_id: self.node().map_or(-1, NodeId::get),
+            topics,
+            validate_only,
+            timeout_ms,
+        }
+    }
+}
+
+/// What an operation does, or would do.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Plan {
+    /// Why the operation was refused. Nothing was changed then.
+    pub refusal: Option<ClientError>,
+    /// The moves that it adds, or cancels.
+    pub moves: Vec<Move>,
+    /// Each node before and after; empty if the operation moves no data.
+    pub nodes: Vec<PlannedNode>,
+    /// The partitions that it cannot handle.
+    pub unplaced: Vec<Unplaced>,
+}
+
+/// A change of one partition's replicas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Move {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its replicas before.
+    pub from: Vec<NodeId>,
+    /// Its replicas afterwards.
+    pub to: Vec<NodeId>,
+    /// The bytes to replicate.
+    pub bytes: u64,
+}
+
+/// What a plan means for one node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedNode {
+    /// The node.
+    pub node: NodeId,
+    /// What it holds now.
+    pub before: NodeLoad,
+    /// What it holds once all moves are complete.
+    pub after: NodeLoad,
+    /// Its disk afterwards, if it reported one.
+    pub disk_after: Option<NodeDisk>,
+}
+
+/// What a node holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NodeLoad {
+    /// Partition replicas.
+    pub replicas: u64,
+    /// Partitions whose preferred leader it is.
+    pub leaders: u64,
+    /// The bytes of its replicas.
+    pub bytes: u64,
+}
+
+/// A partition that an operation cannot handle.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Unplaced {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The cause, for people.
+    pub reason: String,
+}
+
+impl Plan {
+    /// Fails with the two codes after which the request may be repeated. All others are final,
+    /// even those that are retriable in other APIs.
+    pub(super) fn read(response: m::OperateClusterResponse) -> Result<Self, ClientError> {
+        let message = response.error_message.as_deref();
+        let checked = ClientError::check(ApiKey::OperateCluster, "", response.error_code, message);
+        let refusal = match checked {
+            Ok(()) => None,
+            Err(error) => match error.code() {
+                Some(ErrorCode::NotController | ErrorCode::RequestTimedOut) => return Err(error),
+                _ => Some(error),
+            },
+        };
+        let moves = response.moves.into_iter().map(|planned| Move {
+            topic: planned.topic.to_string(),
+            partition: PartitionId::new(planned.partition),
+            from: nodes(planned.from),
+            to: nodes(planned.to),
+            bytes: count(planned.bytes),
+        });
+        let unplaced = response.unplaced.into_iter().map(|unplaced| Unplaced {
+            topic: unplaced.topic.to_string(),
+            partition: PartitionId::new(unplaced.partition),
+            reason: unplaced.reason.to_string(),
+        });
+        Ok(Self {
+            refusal,
+            moves: moves.collect(),
+            nodes: response.nodes.iter().map(PlannedNode::read).collect(),
+            unplaced: unplaced.collect(),
+        })
+    }
+}
+
+impl PlannedNode {
+    fn read(node: &m::operate_cluster_response::PlannedNode) -> Self {
+        let total = u64::try_from(node.disk_total_bytes).ok();
+        Self {
+            node: NodeId::new(node.node_id),
+            before: NodeLoad {
+                replicas: count(node.replicas_before),
+                leaders: count(node.leaders_before),
+                bytes: count(node.bytes_before),
+            },
+            after: NodeLoad {
+                replicas: count(node.replicas_after),
+                leaders: count(node.leaders_after),
+                bytes: count(node.bytes_after),
+            },
+            disk_after: total.map(|total| NodeDisk {
+                total,
+                usable: count(node.disk_usable_bytes_after),
+            }),
+        }
+    }
+}
+
+/// A negative count means unknown, and adds nothing to a sum.
+pub(super) fn count(value: impl Into<i64>) -> u64 {
+    u64::try_from(value.into()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_controller_and_a_timeout_are_worth_a_retry() {
+        let read = |code: ErrorCode| {
+            Plan::read(m::OperateClusterResponse {
+                error_code: code.code(),
+                ..Default::default()
+            })
+        };
+        for code in [ErrorCode::NotController, ErrorCode::RequestTimedOut] {
+            assert!(read(code).unwrap_err().is_retriable(), "{code}");
+        }
+        let retriable_elsewhere = ErrorCode::UnknownTopicOrPartition;
+        let refusal = read(retriable_elsewhere).unwrap().refusal.unwrap();
+        assert_eq!(refusal.code(), Some(retriable_elsewhere));
+        assert_eq!(read(ErrorCode::None), Ok(Plan::default()));
+    }
+}

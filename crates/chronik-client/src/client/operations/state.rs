@@ -1,0 +1,155 @@
+//! The response of DescribeOperations: the state of each node, and the moves in progress.
+
+use std::collections::BTreeMap;
+
+use chronik_protocol::generated as m;
+use chronik_protocol::generated::describe_operations_response::{DescribedMove, OperatedNode};
+use chronik_types::{NodeId, PartitionId};
+
+use super::super::status::nodes;
+use super::operation::{Move, count};
+
+/// The operations of a cluster at one moment.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Operations {
+    /// The address of the node that responded. Its metadata is at least this recent.
+    pub source: String,
+    /// The finalised level of `chronik.version`.
+    pub feature_level: i16,
+    /// The throttle of moves; `None` if there is none.
+    pub move_bytes_per_second: Option<u64>,
+    /// The most partitions that replicate to new nodes at a time.
+    pub concurrent_moves_max: u64,
+    /// Every registered broker and every voter.
+    pub nodes: BTreeMap<NodeId, NodeState>,
+    /// Queued and running moves, if they were requested.
+    pub moves: Vec<MoveProgress>,
+}
+
+/// One node in [`Operations`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NodeState {
+    /// Its software version; `None` if it did not respond or is too old to report it.
+    pub version: Option<String>,
+    /// The highest level of `chronik.version` that it supports; `None` if it is not registered.
+    pub feature_level_max: Option<i16>,
+    /// Whether the controller counts it as down.
+    pub fenced: bool,
+    /// Whether it votes in the metadata quorum.
+    pub voter: bool,
+    /// Whether it is in maintenance mode.
+    pub maintenance: bool,
+    /// Whether it is giving up its replicas.
+    pub drain: DrainState,
+    /// Its partition replicas.
+    pub replicas: u64,
+    /// The partitions that it leads.
+    pub leaders: u64,
+    /// Its replicas that are not in the ISR.
+    pub out_of_sync_replicas: u64,
+    /// Why stopping it now would do harm; empty if it would not.
+    pub restart_blockers: Vec<String>,
+    /// Why its drain or removal does not proceed.
+    pub stall: Option<String>,
+}
+
+/// How far a node is on its way out of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum DrainState {
+    /// It takes replicas.
+    #[default]
+    Off,
+    /// Its replicas are moving, or have moved, to other nodes.
+    Draining,
+    /// It drains, and is then unregistered.
+    Removing,
+}
+
+/// A queued or running move.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MoveProgress {
+    /// What moves.
+    pub planned: Move,
+    /// The operation behind it: `reassign`, `replication-factor`, `rebalance`, `drain` or `kafka-api`.
+    pub cause: String,
+    /// Whether it is running, not queued.
+    pub started: bool,
+    /// The bytes that the new replicas already have.
+    pub copied_bytes: u64,
+    /// Why it does not proceed.
+    pub stall: Option<String>,
+}
+
+impl Operations {
+    pub(super) fn read(source: &str, response: m::DescribeOperationsResponse) -> Self {
+        let node = |node: OperatedNode| (NodeId::new(node.node_id), NodeState::read(node));
+        Self {
+            source: source.to_owned(),
+            feature_level: response.feature_level,
+            move_bytes_per_second: Some(count(response.move_bytes_per_second)).filter(|n| *n > 0),
+            concurrent_moves_max: count(response.concurrent_moves_max),
+            nodes: response.nodes.into_iter().map(node).collect(),
+            moves: response.moves.into_iter().map(MoveProgress::read).collect(),
+        }
+    }
+}
+
+impl NodeState {
+    fn read(node: OperatedNode) -> Self {
+        let blockers = node.restart_blockers.iter();
+        Self {
+            version: node.version.map(|version| version.to_string()),
+            feature_level_max: Some(node.feature_level_max).filter(|level| *level > 0),
+            fenced: node.fenced,
+            voter: node.voter,
+            maintenance: node.maintenance,
+            drain: match node.drain {
+                0 => DrainState::Off,
+                1 => DrainState::Draining,
+                _ => DrainState::Removing,
+            },
+            replicas: count(node.replicas),
+            leaders: count(node.leaders),
+            out_of_sync_replicas: count(node.out_of_sync_replicas),
+            restart_blockers: blockers.map(ToString::to_string).collect(),
+            stall: node.stall.map(|stall| stall.to_string()),
+        }
+    }
+
+    /// Whether it is running and all its replicas are in sync.
+    pub const fn is_caught_up(&self) -> bool {
+        !self.fenced && self.out_of_sync_replicas == 0
+    }
+
+    /// Whether its drain or removal is unfinished.
+    pub const fn is_leaving(&self) -> bool {
+        match self.drain {
+            DrainState::Off => false,
+            DrainState::Draining => self.replicas > 0,
+            DrainState::Removing => true,
+        }
+    }
+}
+
+impl MoveProgress {
+    fn read(described: DescribedMove) -> Self {
+        Self {
+            planned: Move {
+                topic: described.topic.to_string(),
+                partition: PartitionId::new(described.partition),
+                from: nodes(described.from),
+                to: nodes(described.to),
+                bytes: count(described.bytes),
+            },
+            cause: described.cause.to_string(),
+            started: described.started,
+            copied_bytes: count(described.copied_bytes),
+            stall: described.stall.map(|stall| stall.to_string()),
+        }
+    }
+
+    /// Whether a rebalance planned it.
+    pub fn is_rebalance(&self) -> bool {
+        self.cause == "rebalance"
+    }
+}

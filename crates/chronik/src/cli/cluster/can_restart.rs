@@ -1,0 +1,111 @@
+//! `chronik cluster can-restart`: whether stopping a node now would interrupt the service.
+
+use std::time::Duration;
+
+use chronik_client::{Client, ClientOptions};
+use chronik_io::ExitCode;
+use chronik_types::NodeId;
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::super::output::{Output, node_ids};
+use super::super::time::parse_duration;
+use super::super::{Failure, Outcome};
+use super::operate::{self, json_flag, node_arg};
+use super::{address, connect_to};
+
+const POLL: Duration = Duration::from_millis(250);
+
+const HELP: &str = "\
+The answer is no if a partition would fall below min.insync.replicas, or the
+metadata quorum below a majority, or if there is no controller.
+
+Exit codes: 0 yes; 1 no, or the cluster is unreachable.
+Example: chronik cluster can-restart 2 --wait 5m";
+
+pub(super) fn command() -> Command {
+    Command::new("can-restart")
+        .about("Check whether a node can be stopped now without interrupting the service")
+        .after_help(HELP)
+        .arg(node_arg())
+        .arg(
+            Arg::new("wait")
+                .long("wait")
+                .value_name("DURATION")
+                .value_parser(parse_duration)
+                .help("Wait up to this long, such as 5m, for the answer to become yes"),
+        )
+        .arg(json_flag())
+        .args(address::options())
+}
+
+/// The result of one check.
+struct Readiness {
+    blockers: Vec<String>,
+    /// `None` if the cluster did not respond.
+    is_caught_up: Option<bool>,
+}
+
+pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
+    let node = operate::node(args);
+    let patience = args.get_one::<Duration>("wait").copied();
+    let started = Instant::now();
+    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let mut readiness = check(&client, node).await?;
+    while !readiness.blockers.is_empty() {
+        let left = patience.unwrap_or_default();
+        let left = left.saturating_sub(started.elapsed());
+        let again = async {
+            tokio::time::sleep(POLL).await;
+            check(&client, node).await
+        };
+        match tokio::time::timeout(left, again).await {
+            Ok(checked) => readiness = checked?,
+            Err(_) => break,
+        }
+    }
+    let blockers = &readiness.blockers;
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        out.json(&json!({
+            "node": node.get(),
+            "can_restart": blockers.is_empty(),
+            "blockers": blockers,
+            "caught_up": readiness.is_caught_up,
+        }))?;
+    } else if blockers.is_empty() {
+        out.line(&format!("node {node} can be restarted"))?;
+    }
+    out.flush()?;
+    match blockers.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(
+            ExitCode::Failure,
+            format!("do not stop node {node} now: {}", blockers.join("; ")),
+        )),
+    }
+}
+
+/// Fails only where waiting cannot help.
+async fn check(client: &Client, id: NodeId) -> Result<Readiness, Failure> {
+    let operations = match client.poll_operations(false).await {
+        Ok(operations) => operations,
+        Err(error) if error.is_retriable() => {
+            return Ok(Readiness {
+                blockers: vec![operate::reason(&error)],
+                is_caught_up: None,
+            });
+        }
+        Err(error) => return Err(operate::explain(error)),
+    };
+    let node = operations.nodes.get(&id).ok_or_else(|| {
+        let known = node_ids(operations.nodes.keys().copied());
+        let text = format!("node {id} is not part of the cluster, whose nodes are {known}");
+        Failure::new(ExitCode::Failure, text)
+    })?;
+    Ok(Readiness {
+        blockers: node.restart_blockers.clone(),
+        is_caught_up: Some(node.is_caught_up()),
+    })
+}

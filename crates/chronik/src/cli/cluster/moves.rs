@@ -1,0 +1,226 @@
+//! The commands that move replicas between nodes: `rebalance`, `reassign`, and `moves`, which lists,
+//! follows and cancels all moves.
+
+use chronik_client::{Client, ClientOptions, IfMissing, MoveProgress, Operation, Operations};
+use chronik_types::{NodeId, PartitionId};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use serde_json::{Value, json};
+
+use super::super::Outcome;
+use super::super::output::{Output, size};
+use super::operate::plan::{counted, move_cells, move_json, page};
+use super::operate::{self, Goal, Mode, Waiter, flag, json_flag, move_options, wait_options};
+use super::{address, connect_to, explain_existing};
+
+pub(super) fn commands() -> [Command; 3] {
+    let rebalance = Command::new("rebalance")
+        .about("Even out replicas, leaders and bytes between the nodes, respecting racks")
+        .args(move_options());
+    let reassign = Command::new("reassign")
+        .about("Move partitions of a topic to the given nodes")
+        .after_help(
+            "Example: chronik cluster reassign orders --partition 0 --replicas 2,3,4 --wait",
+        )
+        .arg(Arg::new("TOPIC").required(true).help("Topic name"))
+        .arg(id_list("partition").help("Partitions to move [default: all]"))
+        .arg(
+            id_list("replicas")
+                .required(true)
+                .help("Their replicas afterwards, preferred leader first"),
+        )
+        .args(move_options());
+    let cancel = flag(
+        "cancel",
+        "Cancel the moves; without --topic, also unfinished drains and removals",
+    );
+    let moves = Command::new("moves")
+        .about("List, follow or cancel the partition moves in progress")
+        .args(wait_options())
+        .arg(cancel.conflicts_with("wait"))
+        .arg(
+            Arg::new("topic")
+                .long("topic")
+                .value_name("NAME")
+                .requires("cancel")
+                .conflicts_with("wait")
+                .help("Cancel only the moves of this topic"),
+        )
+        .arg(
+            id_list("partition")
+                .requires("topic")
+                .conflicts_with("wait")
+                .help("Cancel only the moves of these partitions of the topic"),
+        );
+    [rebalance, reassign, moves].map(|command| command.arg(json_flag()).args(address::options()))
+}
+
+fn id_list(name: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .value_name("N,...")
+        .action(ArgAction::Append)
+        .value_delimiter(',')
+        .value_parser(value_parser!(i32).range(0..))
+}
+
+fn ids<T>(args: &ArgMatches, name: &str, new: fn(i32) -> T) -> Vec<T> {
+    let ids = args.get_many::<i32>(name).into_iter().flatten();
+    ids.copied().map(new).collect()
+}
+
+pub(super) async fn rebalance(args: &ArgMatches, addresses: &[String]) -> Outcome {
+    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let as_json = args.get_flag("json");
+    operate::run(&client, &Operation::Rebalance, Mode::of(args), as_json).await
+}
+
+pub(super) async fn reassign(args: &ArgMatches, addresses: &[String]) -> Outcome {
+    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
+    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let known = match client.topic(topic, IfMissing::Fail).await {
+        Ok(known) => known,
+        Err(error) => return Err(explain_existing(&client, &error).await),
+    };
+    let mut partitions = ids(args, "partition", PartitionId::new);
+    if partitions.is_empty() {
+        partitions.extend(known.partitions.keys());
+    }
+    let operation = Operation::Reassign {
+        topic: topic.clone(),
+        partitions,
+        replicas: ids(args, "replicas", NodeId::new),
+    };
+    operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await
+}
+
+pub(super) async fn moves(args: &ArgMatches, addresses: &[String]) -> Outcome {
+    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let as_json = args.get_flag("json");
+    if args.get_flag("cancel") {
+        let operation = match args.get_one::<String>("topic") {
+            Some(topic) => {
+                Operation::CancelMoves(topic.clone(), ids(args, "partition", PartitionId::new))
+            }
+            None => Operation::CancelAllMoves,
+        };
+        return operate::run(&client, &operation, Mode::Submit, as_json).await;
+    }
+    match args.get_flag("wait") {
+        true => wait(&client, args).await,
+        false => list(&client, as_json).await,
+    }
+}
+
+async fn wait(client: &Client, args: &ArgMatches) -> Outcome {
+    let waiter = Waiter::new(Goal::Idle, &[], args.get_one("timeout").copied())?;
+    let ended = waiter.run(client).await;
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        let error = ended.as_ref().err().map(|failure| &failure.message);
+        out.json(&json!({ "complete": ended.is_ok(), "error": error }))?;
+    } else if let Ok(reached) = &ended {
+        out.line(reached)?;
+    }
+    out.flush()?;
+    ended.map(drop)
+}
+
+async fn list(client: &Client, as_json: bool) -> Outcome {
+    let described = client.describe_operations(true).await;
+    let mut operations = described.map_err(operate::explain)?;
+    // The table may be cut, so what needs attention comes first.
+    let moves = &mut operations.moves;
+    moves.sort_by_key(|progress| (progress.stall.is_none(), !progress.started));
+    let mut out = Output::new();
+    match as_json {
+        true => out.json(&json(&operations))?,
+        false => out.line(&text(&operations))?,
+    }
+    out.flush()
+}
+
+/// The bytes that the moves have copied, and those that they copy in all.
+pub(super) fn bytes(moves: &[MoveProgress]) -> (u64, u64) {
+    let copied = moves.iter().map(|m| m.copied_bytes.min(m.planned.bytes));
+    (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())
+}
+
+/// The number of moves and their bytes, in a line.
+pub(super) fn summary(moves: &[MoveProgress]) -> String {
+    let running = moves.iter().filter(|progress| progress.started).count();
+    let (copied, total) = bytes(moves);
+    let mut text = format!("{running} running, {} queued", moves.len() - running);
+    match moves.iter().filter(|m| m.stall.is_some()).count() {
+        0 => {}
+        stalled => text += &format!(" ({stalled} stalled)"),
+    }
+    format!("{text}, {} of {} copied", size(copied), size(total))
+}
+
+fn text(operations: &Operations) -> String {
+    let mut lines = Vec::new();
+    for (id, node) in operations.nodes.iter().filter(|(_, n)| n.is_leaving()) {
+        let replicas = counted(usize::try_from(node.replicas).unwrap_or(0), "replica");
+        let stall = node.stall.as_ref();
+        let stall = stall.map_or_else(String::new, |stall| format!("; stalled: {stall}"));
+        lines.push(format!("node {id} is draining, {replicas} left{stall}"));
+    }
+    if operations.moves.is_empty() {
+        lines.push("no moves in progress".to_owned());
+        return lines.join("\n");
+    }
+    let throttle = operations.move_bytes_per_second;
+    let throttle = throttle.map_or_else(|| "none".to_owned(), |rate| format!("{}/s", size(rate)));
+    lines.push(format!("moves: {}", summary(&operations.moves)));
+    lines.push(format!(
+        "throttle: {throttle}, at most {} partitions at a time\n",
+        operations.concurrent_moves_max
+    ));
+    let row = |progress: &MoveProgress| {
+        let state = match (&progress.stall, progress.started) {
+            (Some(stall), _) => format!("stalled: {stall}"),
+            (None, true) => "running".to_owned(),
+            (None, false) => "queued".to_owned(),
+        };
+        let (copied, total) = (size(progress.copied_bytes), size(progress.planned.bytes));
+        let mut cells = move_cells(&progress.planned);
+        cells.extend([progress.cause.clone(), copied, total, state]);
+        cells
+    };
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "FROM",
+        "TO",
+        "CAUSE",
+        "COPIED",
+        "TOTAL",
+        "STATE",
+    ];
+    lines.push(page(&header, &[1, 5, 6], operations.moves.iter().map(row)));
+    lines.join("\n")
+}
+
+fn json(operations: &Operations) -> Value {
+    let moves = operations.moves.iter().map(|progress| {
+        let mut value = move_json(&progress.planned);
+        value["cause"] = json!(progress.cause);
+        value["started"] = json!(progress.started);
+        value["copied_bytes"] = json!(progress.copied_bytes);
+        value["stall"] = json!(progress.stall);
+        value
+    });
+    let leaving = operations.nodes.iter().filter(|(_, n)| n.is_leaving());
+    let leaving = leaving.map(
+        |(id, node)| json!({ "node": id.get(), "replicas": node.replicas, "stall": node.stall }),
+    );
+    let (copied, total) = bytes(&operations.moves);
+    json!({
+        "moves": moves.collect::<Vec<_>>(),
+        "bytes": total,
+        "copied_bytes": copied,
+        "draining_nodes": leaving.collect::<Vec<_>>(),
+        "bytes_per_second_max": operations.move_bytes_per_second,
+        "concurrent_moves_max": operations.concurrent_moves_max,
+    })
+}
