@@ -16,6 +16,7 @@ mod load;
 mod metadata;
 mod min_isr;
 mod moving;
+mod operations;
 mod page;
 mod scenarios;
 mod scripts;

@@ -88,7 +88,7 @@ impl Load {
 }
 
 /// Gives up a node that says nothing soon enough for a test.
-fn hasty() -> ConnectionOptions {
+pub(super) fn hasty() -> ConnectionOptions {
     ConnectionOptions {
         connect_timeout: Duration::from_millis(500),
         request_timeout: Duration::from_secs(2),

@@ -1,4 +1,4 @@
-//! The commands and the file of `docs/cluster.md`, as written; only the ports are a test's own.
+//! The commands and the file of the pages about clusters, as written; only the ports are a test's own.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -8,18 +8,19 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use crate::node::{Reserved, data_dir};
 
 const PAGE: &str = include_str!("../../../../../docs/cluster.md");
+const SCALING: &str = include_str!("../../../../../docs/scaling.md");
 
 /// All blocks in one language, one after the other.
-fn blocks(language: &str) -> String {
+fn blocks(page: &str, language: &str) -> String {
     let fence = format!("```{language}\n");
-    let blocks = PAGE.split(&fence).skip(1);
+    let blocks = page.split(&fence).skip(1);
     let text = |block: &str| block.split("```").next().unwrap().to_owned();
     blocks.map(text).collect()
 }
 
-/// A command that stands within a sentence, by its first words.
+/// A command that stands within a sentence of `docs/scaling.md`, by its first words.
 pub(super) fn in_a_sentence(begins: &str) -> &'static str {
-    let mut quoted = PAGE.split('`').skip(1).step_by(2);
+    let mut quoted = SCALING.split('`').skip(1).step_by(2);
     let command = quoted.find(|text| text.starts_with(begins));
     command.unwrap_or_else(|| panic!("the page has no {begins:?}"))
 }
@@ -36,16 +37,34 @@ impl Drop for Group {
 
 #[test]
 fn the_commands_about_a_cluster_work_as_written() {
+    let said = run(blocks(PAGE, "sh"));
+    assert_eq!(said.matches(": healthy").count(), 6, "{said}");
+}
+
+#[test]
+fn the_commands_about_scaling_work_as_written() {
+    let said = run(blocks(SCALING, "sh"));
+    for text in [
+        "\nnode 1 can be restarted\n",
+        "\nnode 1 is removed\n",
+        "\nquorum: 1 voter, tolerates 0 failures\n",
+        "\nwritten on one node\n",
+        "\nwritten without node 1\n",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
+/// Runs a script that must succeed, and returns its output.
+fn run(mut script: String) -> String {
     let dir = data_dir();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_chronik"), dir.path().join("chronik")).unwrap();
-    let mut script = blocks("sh");
     // By way of names, as one port may contain another.
     let ports = [
         9092, 9093, 9094, 9095, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083,
     ];
     for port in ports {
         let text = port.to_string();
-        assert!(script.contains(&text), "{port}");
         script = script.replace(&text, &format!("port-{}-", port - 9000));
     }
     let reserved = ports.map(|_| Reserved::new().unwrap());
@@ -74,7 +93,7 @@ fn the_commands_about_a_cluster_work_as_written() {
     let ended = shell.wait().unwrap();
     let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
     assert!(ended.success(), "{said}");
-    assert_eq!(said.matches(": healthy").count(), 7, "{said}");
+    said
 }
 
 #[test]
@@ -82,7 +101,7 @@ fn the_file_about_a_cluster_is_a_good_one() {
     let dir = data_dir();
     std::fs::write(dir.path().join("secret"), "of a test, and long enough").unwrap();
     let file = dir.path().join("chronik.toml");
-    let text = blocks("toml").replace("/etc/chronik", dir.path().to_str().unwrap());
+    let text = blocks(PAGE, "toml").replace("/etc/chronik", dir.path().to_str().unwrap());
     std::fs::write(&file, text).unwrap();
     for node in ["1", "2", "3"] {
         let check = Command::new(env!("CARGO_BIN_EXE_chronik"))
