@@ -129,6 +129,11 @@ pub trait File: Debug + Send + Sync + 'static {
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         self.read_at(buf, offset).map(Some)
     }
+    /// [`File::read_at`] from the device, which neither uses nor fills the page cache. A plain read where
+    /// the filesystem cannot do that, or if `offset` is not a multiple of 4,096.
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buf, offset)
+    }
     /// Whether all of a range is in the page cache now, without reading any of it. False where that
     /// cannot be told.
     fn is_resident(&self, _offset: u64, _len: usize) -> bool {

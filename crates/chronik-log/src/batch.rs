@@ -17,7 +17,8 @@ use crc_fast::{CrcAlgorithm, Digest};
 pub(crate) const HEADER_BYTES: usize = 61;
 /// Bytes in front of what the length field counts.
 const LENGTH_ENDS: usize = 12;
-const ATTRIBUTES_AT: usize = 21;
+/// Where the part begins that the CRC covers.
+pub(crate) const ATTRIBUTES_AT: usize = 21;
 
 /// What the log reads of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -179,7 +180,8 @@ impl Batches {
 }
 
 /// CRC-32C.
-pub(crate) fn checksum(bytes: &[u8]) -> u32 {
+#[must_use]
+pub fn checksum(bytes: &[u8]) -> u32 {
     checksum_of(&[bytes])
 }
 

@@ -10,6 +10,8 @@
 
 use chronik_types::{LeaderEpoch, Offset};
 
+use crate::batch::Header;
+
 /// The file's name within a partition's directory.
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 
@@ -68,6 +70,12 @@ impl LeaderEpochs {
         self.entries[..after].last().map(|entry| entry.0)
     }
 
+    /// Whether a batch has the epoch that is known for its offsets, if one is.
+    pub(crate) fn agree_with(&self, batch: &Header, log_start: Offset) -> bool {
+        let known = self.epoch_at(batch.last_offset());
+        batch.last_offset() < log_start || known.is_none_or(|known| known == batch.leader_epoch)
+    }
+
     /// Forgets epochs that start at or after `end`.
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
@@ -83,6 +91,24 @@ impl LeaderEpochs {
         }
         self.entries.drain(..after - 1);
         self.entries[0].1 = start;
+        true
+    }
+
+    /// Makes the entries agree with a repaired batch: they may have been rebuilt without it.
+    pub(crate) fn correct(&mut self, batch: &Header) -> bool {
+        let (epoch, base) = (batch.leader_epoch, batch.base_offset);
+        if self.epoch_at(batch.last_offset()) == Some(epoch) {
+            return false;
+        }
+        let before = std::mem::take(&mut self.entries);
+        let earlier = before
+            .iter()
+            .filter(|entry| entry.0 <= epoch && entry.1 < base);
+        self.entries.extend(earlier);
+        self.assign(epoch, base);
+        for (later, start) in before.into_iter().filter(|entry| entry.0 > epoch) {
+            self.assign(later, start.max(batch.next_offset()));
+        }
         true
     }
 

@@ -185,6 +185,7 @@ impl<E: Entry> Index<E> {
             .map_err(|e| FileError::new("write", &self.path, e))?;
         self.written += self.tail.len() as u64;
         self.tail.clear();
+        self.tail.shrink_to(TAIL_MAX);
         self.dirty = true;
         Ok(())
     }
@@ -257,6 +258,28 @@ impl<E: Entry> Index<E> {
             self.dirty = true;
             self.cut = true;
         }
+        Ok(())
+    }
+
+    /// All entries that the file still has, and the tail.
+    pub(crate) fn entries(&self, disk: &dyn Disk) -> Result<Vec<E>, FileError> {
+        let len = usize::try_from(self.written * E::BYTES as u64).unwrap_or(0);
+        let file = open_if_there(disk, &self.path, OpenMode::Read)?;
+        let bytes = file.map(|file| read_up_to(&*file, 0, len)).transpose();
+        let bytes = bytes.map_err(|e| FileError::new("read", &self.path, e))?;
+        let bytes = bytes.unwrap_or_default();
+        let written = bytes.chunks_exact(E::BYTES).map(E::read);
+        Ok(written.chain(self.tail.iter().copied()).collect())
+    }
+
+    /// Empties the file, and keeps `entries` in memory for the next flush.
+    pub(crate) fn replace(&mut self, disk: &dyn Disk, entries: Vec<E>) -> Result<(), FileError> {
+        if let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? {
+            file.set_len(0)
+                .map_err(|e| FileError::new("truncate", &self.path, e))?;
+        }
+        (self.written, self.last) = (0, entries.last().copied());
+        (self.tail, self.dirty, self.cut) = (entries, true, true);
         Ok(())
     }
 

@@ -22,14 +22,18 @@ mod producers;
 mod shared;
 mod stats;
 
+pub use batch::checksum;
 pub use codec_pool::{CodecPool, CodecPoolBusy};
 pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType};
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
-    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, FileRegion,
-    LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained, SegmentInfo,
+    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, Damage, FileRegion,
+    Finding, LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained,
+    SegmentInfo, SegmentScrub,
 };
-pub use manager::{DurableListener, LogManager, Progress, RecoveryReport, StableOffsets};
+pub use manager::{
+    DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,
+};
 pub use producers::ActiveProducer;
 pub use stats::{LogStats, SYNC_MICROS_BOUNDS};

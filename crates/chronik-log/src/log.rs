@@ -10,20 +10,26 @@
 //! - `change`: truncate, reset, log start, class, delete. - `checkpoint`: syncing and covering.
 //! - `recover`: from the files and the journal. - `retention`: what may go. - `compact`: the last
 //!   record of each key stays. - `flush`: a sync on request.
+//! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
+//!   checks a whole segment and rebuilds its indexes.
 
 mod append;
 mod change;
 mod checkpoint;
 mod compact;
+mod damage;
 mod flush;
+mod index_builder;
 mod read;
 mod recover;
 mod retention;
 mod scan;
+mod scrub;
 mod segment;
 mod time;
+mod verifier;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,14 +45,17 @@ pub(crate) use checkpoint::sync;
 use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, LastBatches, decode_cleaned, finish_swaps};
 pub use compact::{Compaction, CompactionProgress, CompactionRun};
+pub use damage::Finding;
 use read::Mark;
 pub(crate) use read::region::FileRegions;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
 pub use retention::{NextDeletion, Retained};
+pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;
+pub use verifier::Damage;
 
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
@@ -155,7 +164,7 @@ struct State {
     listed_dirty: bool,
     /// Changes whenever bytes that were readable may have changed.
     generation: u64,
-    /// Changes whenever a compaction has replaced segments.
+    /// Changes whenever a compaction, a repair or a scrub has rewritten files.
     rewrites: u64,
     /// A compaction is replacing segments: none may go meanwhile.
     swapping: bool,
@@ -164,6 +173,8 @@ struct State {
     /// The lowest offset that a truncation went to since a compaction began.
     lowest_cut: Option<Offset>,
     cleaning: Cleaning,
+    /// The corrupt ranges that are not repaired, by their first offsets.
+    findings: BTreeMap<Offset, Finding>,
     /// Whether nothing of others can be in the directory.
     dir_is_own: bool,
     /// Whether the directory and its `partition.metadata` are there.
@@ -229,6 +240,7 @@ impl PartitionLog {
                 cleaned: Offset::ZERO,
                 lowest_cut: None,
                 cleaning: Cleaning::default(),
+                findings: BTreeMap::new(),
                 dir_is_own: false,
                 dir_made: false,
                 names_dirty: false,

@@ -7,6 +7,7 @@
 //! - `housekeeper`: checkpoints, journal files.
 //! - `descriptors`: the limit of open files.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
+//! - `integrity`: corrupt logs, and requests for a scrub.
 //! - `remover`: files of what was deleted.
 //! - `bandwidth`: what each of those two may do to the disk.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
@@ -16,6 +17,7 @@ mod checkpoint_files;
 mod cleaner;
 mod descriptors;
 mod housekeeper;
+mod integrity;
 mod recovery;
 mod remover;
 
@@ -44,6 +46,8 @@ pub(crate) use bandwidth::Bandwidth;
 pub(crate) use cleaner::Pace;
 pub(crate) use descriptors::Descriptors;
 pub(crate) use housekeeper::checkpoint_requested;
+pub(crate) use integrity::Integrity;
+pub use integrity::IntegrityStats;
 
 /// Told after each window of the journal.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {

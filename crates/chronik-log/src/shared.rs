@@ -20,7 +20,7 @@ use crate::journal::files::Files;
 use crate::journal::queue::Queue;
 use crate::journal::record::LogId;
 use crate::log::{FileRegions, PartitionLog};
-use crate::manager::{Bandwidth, Descriptors, DurableListener, StableOffsets};
+use crate::manager::{Bandwidth, Descriptors, DurableListener, Integrity, StableOffsets};
 use crate::stats::Counters;
 
 /// Shared by everything of one manager.
@@ -43,6 +43,7 @@ pub(crate) struct Shared {
     /// As it is now; `options` has what it was at the start.
     upkeep: watch::Sender<MaintenanceOptions>,
     pub(crate) stats: Counters,
+    pub(crate) integrity: Integrity,
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
     /// Log files kept open.
@@ -89,6 +90,7 @@ impl Shared {
             cleaning_bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
             upkeep: watch::Sender::new(options.upkeep),
             stats: Counters::default(),
+            integrity: Integrity::default(),
             appended: AtomicU64::new(0),
             descriptors: Descriptors::new(options.open_files_max),
             listener: Mutex::default(),

@@ -58,8 +58,8 @@ use crate::settings::{Endpoint, NodeConfig, Voter};
 use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
-use crate::tasks::retention;
 use crate::tasks::{alter_partition, liveness_probe, moves, vote_offer};
+use crate::tasks::{repair, retention, scrub};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LogOnce;
@@ -420,6 +420,8 @@ fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
+    tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
+    tasks.spawn("repair", repair::run(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });

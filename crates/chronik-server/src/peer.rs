@@ -91,6 +91,8 @@ pub(crate) enum PeerApiKey {
     DescribeQuorum,
     /// A node's version, disk and replica sizes.
     NodeReport,
+    /// A range of a partition, for the repair of a corrupt segment.
+    RangeFetch,
 }
 
 impl PeerApiKey {
@@ -107,10 +109,11 @@ impl PeerApiKey {
             Self::Join => 10_105,
             Self::DescribeQuorum => 10_110,
             Self::NodeReport => 10_120,
+            Self::RangeFetch => 10_130,
         }
     }
 
-    const OWN: [Self; 8] = [
+    const OWN: [Self; 9] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -119,6 +122,7 @@ impl PeerApiKey {
         Self::Join,
         Self::DescribeQuorum,
         Self::NodeReport,
+        Self::RangeFetch,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

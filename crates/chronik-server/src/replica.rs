@@ -6,5 +6,6 @@ pub(crate) mod error_code;
 pub(crate) mod high_watermark_checkpoint;
 pub(crate) mod manager;
 pub(crate) mod partition;
+pub(crate) mod range_fetch;
 pub(crate) mod replication;
 pub(crate) mod validator;

@@ -713,6 +713,18 @@ pub const SETTINGS: &[Setting] = &[
         "Throttle shared by all cold reads (consumers far behind the log end) while the node is taking writes, in bytes per second; 0 is unlimited. Default: 40 MB/s per CPU core.",
     ),
     plain(
+        "chronik.scrub.bytes.per.second",
+        "4194304",
+        Kind::Int(0, i64::MAX),
+        "Throttle for the scrub, which verifies all segments and indexes in the background, in bytes per second; 0 turns the scrub off.",
+    ),
+    plain(
+        "chronik.scrub.interval.ms",
+        "3600000",
+        Kind::Int(1, i64::MAX),
+        "Pause between two passes of the scrub, in milliseconds. The first pass begins within 15 seconds after the node is ready.",
+    ),
+    plain(
         "chronik.journal.file.bytes",
         "134217728",
         Kind::Int(MIB, 1 << 40),

@@ -15,6 +15,7 @@
 
 mod blows;
 mod compacted;
+mod corruption;
 mod disks;
 mod keys;
 mod strangers;

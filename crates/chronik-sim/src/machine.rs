@@ -429,6 +429,8 @@ impl Host {
             ("leader.imbalance.check.interval.seconds", "3"),
             ("offsets.topic.segment.bytes", "1048576"),
             ("log.cleaner.backoff.ms", "200"),
+            ("chronik.scrub.interval.ms", "3000"),
+            ("chronik.scrub.bytes.per.second", "67108864"),
             ("log.retention.check.interval.ms", "1000"),
             // All groups in one log, which is compacted the sooner.
             ("offsets.topic.num.partitions", "1"),

@@ -201,6 +201,14 @@ impl File for RealFile {
     }
 
     #[cfg(target_os = "linux")]
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        match page_cache::read_direct(&self.fd, buf, offset)? {
+            Some(read) => Ok(read),
+            None => self.read_at(buf, offset),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
     fn is_resident(&self, offset: u64, len: usize) -> bool {
         page_cache::is_resident(&self.fd, offset, len)
     }

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::checkpoint::sync;
 use super::segment::Segment;
+use super::verifier::Medium;
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
@@ -22,6 +23,7 @@ impl PartitionLog {
     /// log starts within that batch, its start goes down to the batch's base. Returns the
     /// new log end when the files are cut and a crash cannot bring anything back.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
+        self.check_intact_before(to)?;
         let (end, done) = {
             let _no_swap = self.rewriting.lock().await;
             let mut state = self.lock();
@@ -44,6 +46,20 @@ impl PartitionLog {
         };
         done.await.map_err(|_| LogError::Closed)?;
         Ok(end)
+    }
+
+    /// A corrupt header hides the batches behind it, which a cut would then remove unnoticed.
+    fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
+        // A log that cannot be read at `to` fails the truncation itself.
+        let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
+        let mut ranges = near.iter().map(|damage| &damage.offsets);
+        match ranges.find(|offsets| offsets.start < offsets.end.min(to)) {
+            Some(offsets) => Err(LogError::Corrupt(format!(
+                "offset {} is corrupt and must be repaired first",
+                offsets.start
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Removes everything; the log goes on at `start`. For a follower whose whole log lies
@@ -305,7 +321,7 @@ impl PartitionLog {
             if position < segment.size {
                 segment.cut(shared, position, to)?;
             }
-            Self::reload_timestamps(shared, segment, true)?;
+            self.reload_timestamps(segment, true)?;
         }
         state.names_dirty = true;
         self.remove_snapshots(to, Offset::new(i64::MAX))
@@ -433,7 +449,7 @@ impl PartitionLog {
 }
 
 impl State {
-    fn check_change(&self) -> Result<(), LogError> {
+    pub(super) fn check_change(&self) -> Result<(), LogError> {
         match self.gate {
             Gate::Open => Ok(()),
             Gate::Busy => Err(LogError::Busy),

@@ -59,7 +59,8 @@ impl CheckpointWork {
 pub(crate) async fn sync(shared: &Shared, works: &[CheckpointWork]) {
     let disk = &shared.env.disk;
     let taken = || works.iter().flat_map(|work| &work.files);
-    let Some((first, ..)) = taken().next() else {
+    let first = taken().next().map(|(path, ..)| path);
+    let Some(first) = first.or_else(|| works.iter().find_map(|work| work.dir.as_ref())) else {
         return;
     };
     let files: Vec<_> = taken().map(|(_, file, _)| Arc::clone(file)).collect();
@@ -175,10 +176,9 @@ impl PartitionLog {
         let take_names = (state.names_dirty || wants_epochs) && state.dir_made;
         if take_names {
             let path = self.dir.join(OWNER_FILE);
-            let file = disk
-                .open(&path, OpenMode::ReadWrite)
-                .map_err(|e| FileError::new("open", &path, e))?;
-            files.push((path, file, 0));
+            // Recovery on a full disk may have been unable to create it.
+            let file = open_if_there(disk, &path, OpenMode::ReadWrite)?;
+            files.extend(file.map(|file| (path, file, 0)));
         }
         let count = state.segments.len();
         for (at, segment) in state.segments.iter_mut().enumerate() {

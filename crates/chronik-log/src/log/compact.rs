@@ -16,6 +16,7 @@ mod offset_map;
 mod range;
 mod rewrite;
 mod source;
+mod splice;
 mod swap;
 mod transactions;
 
@@ -40,6 +41,7 @@ use transactions::{Aborted, Observed};
 
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionLog, State};
+use crate::batch::checksum;
 use crate::error::FileError;
 use crate::index::open_if_there;
 use crate::manager::Pace;
@@ -210,6 +212,9 @@ impl PartitionLog {
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
                 tracing::error!(event = "uncleanable", log = self.dir_name, %error, "the partition is uncleanable and is no longer compacted");
                 state.cleaning.uncleanable = Some(error.to_string());
+                if let CleanError::Corrupt(corruption) = error {
+                    self.request_scrub(corruption.segment);
+                }
             }
         }
     }
@@ -496,7 +501,7 @@ impl PartitionLog {
     async fn note_cleaned(&self, upto: Offset) -> Result<(), CleanError> {
         let _alone = self.rewriting.lock().await;
         let temporary = format!("{CLEANED_FILE}.tmp");
-        let text = format!("0\n{upto}\n").into_bytes();
+        let text = encode_cleaned(upto).into_bytes();
         let (path, file, _) = self.write_whole(&temporary, text)?;
         if let Err(e) = file.sync().await {
             self.fatal(FileError::new("sync", &path, e)).await?;
@@ -539,7 +544,11 @@ impl PartitionLog {
             return Ok(());
         };
         let bytes = read_up_to(&*file, 0, 64).map_err(|e| FileError::new("read", &path, e))?;
-        match decode_cleaned(&bytes) {
+        let cleaned = decode_cleaned(&bytes);
+        if cleaned.is_none() {
+            tracing::warn!(event = "cleaner_offset_ignored", path = %path.display(), "the cleaner offset is corrupt; compacting the log from its start");
+        }
+        match cleaned {
             Some(cleaned) if cleaned <= cut => state.cleaned = cleaned,
             _ => {
                 self.remove_if_there(CLEANED_FILE)?;
@@ -554,11 +563,18 @@ fn bytes_of<'a>(segments: impl IntoIterator<Item = &'a Facts>) -> u64 {
     segments.into_iter().map(|segment| segment.bytes).sum()
 }
 
-/// Reads a `cleaner-offset` file; `None` if it is not one.
+/// The text of a `cleaner-offset` file: the version, the offset, and the CRC-32C of those two lines.
+fn encode_cleaned(offset: Offset) -> String {
+    let text = format!("0\n{offset}\n");
+    format!("{text}{:08x}\n", checksum(text.as_bytes()))
+}
+
+/// Reads a `cleaner-offset` file; `None` if it is not one. Earlier releases wrote no checksum.
 pub(crate) fn decode_cleaned(bytes: &[u8]) -> Option<Offset> {
     let text = std::str::from_utf8(bytes).ok()?;
-    let offset = text.strip_prefix("0\n")?.trim().parse().ok()?;
-    Some(Offset::new(offset))
+    let (offset, rest) = text.strip_prefix("0\n")?.split_once('\n')?;
+    let offset = Offset::new(offset.parse().ok()?);
+    (rest.is_empty() || text == encode_cleaned(offset)).then_some(offset)
 }
 
 impl State {

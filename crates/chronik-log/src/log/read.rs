@@ -19,7 +19,7 @@ use chronik_io::fs::{File, read_up_to};
 use chronik_types::Offset;
 
 use super::scan::SegmentScan;
-use super::{Gate, PartitionLog, State};
+use super::{PartitionLog, State};
 use crate::batch::{HEADER_BYTES, Header, headers};
 use crate::error::{FileError, ReadError};
 use crate::index::{OffsetEntry, WrittenPart};
@@ -39,7 +39,20 @@ pub struct LogRead {
 }
 
 impl LogRead {
-    fn nothing(from: Offset) -> Self {
+    /// Whether every batch matches its CRC.
+    #[must_use]
+    pub fn checksums_fit(&self) -> bool {
+        let batches = &self.batches;
+        headers(batches).all(|(at, header)| header.checksum_fits(&batches[at..at + header.size]))
+    }
+
+    /// The same without the empty batches behind the first batch.
+    #[must_use]
+    pub fn for_consumer(self) -> Self {
+        without_empty_batches(self)
+    }
+
+    pub(super) fn nothing(from: Offset) -> Self {
         Self {
             batches: Bytes::new(),
             next_offset: from,
@@ -255,16 +268,7 @@ impl PartitionLog {
 
     fn find(&self, from: Offset, upto: Offset) -> Result<Option<Place>, ReadError> {
         let mut state = self.lock();
-        if matches!(state.gate, Gate::Deleted | Gate::Offline) {
-            return Err(ReadError::Closed);
-        }
-        if from < state.log_start || from > state.log_end {
-            return Err(ReadError::OutOfRange {
-                asked: from,
-                log_start: state.log_start,
-                log_end: state.log_end,
-            });
-        }
+        state.check_readable(from)?;
         if from >= upto.min(state.log_end) {
             return Ok(None);
         }
@@ -325,7 +329,12 @@ impl PartitionLog {
                     path: place.path.clone(),
                     size: place.size,
                 };
-                scan.position_of(place.base, entry)?
+                let position = scan.position_of(place.base, entry)?;
+                // With a known corrupt range, the batch may be what is wrong rather than the entry.
+                if entry.is_some() && position == 0 && self.lock().findings.is_empty() {
+                    self.request_scrub(place.base);
+                }
+                position
             }
         };
         while position < place.size {
@@ -349,6 +358,9 @@ impl PartitionLog {
                     return Err(place.corrupt(position));
                 }
                 position += at as u64;
+                if position > place.size {
+                    return Err(place.corrupt(position - at as u64));
+                }
                 continue;
             };
             position += at as u64;

@@ -29,6 +29,9 @@ use crate::journal::scan::{Operation, Place, Traced};
 use crate::producers::{self, Marker, Producers};
 use crate::shared::Shared;
 
+/// A smaller segment has no index entry with the default `index.interval.bytes`.
+const INDEXED_BYTES_MIN: u64 = 4096;
+
 /// Whether a directory's name is one of a partition.
 pub(crate) fn is_partition_dir(name: &str) -> bool {
     name.rsplit_once('-')
@@ -256,6 +259,14 @@ impl PartitionLog {
             log.keep_unjournaled_tail(&mut state, found)?;
         }
         log.rebuild_producers(&mut state)?;
+        // The checkpoint that took a snapshot at the log end has also written the indexes.
+        if state.snapshot_at == Some(state.log_end)
+            && let Some(active) = state.segments.back()
+            && active.size > INDEXED_BYTES_MIN
+            && (active.offsets.len() == 0 || active.times.len() == 0)
+        {
+            log.request_scrub(active.base);
+        }
         let durable_epochs = state.epochs.clone();
         // The state comes first: an operation of a log the journal does not know means nothing.
         let mut known = log.journal_state(&state);
@@ -477,16 +488,19 @@ impl PartitionLog {
         if reaches && !matches!(self.dir_owner()?, DirOwner::Own) {
             // The journal has a recovery point in this directory, so it is this log's.
             state.dir_made = false;
-            self.make_dir(state)?;
+            // On a full disk a later start writes it.
+            let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
+            state.dir_made = true;
             tracing::warn!(
                 event = "partition_metadata_rebuilt",
                 log = self.dir_name,
-                "rewrote a missing or corrupt partition.metadata"
+                is_written,
+                "rewriting a missing or corrupt partition.metadata"
             );
         }
         let count = state.segments.len();
         for (at, segment) in state.segments.iter_mut().enumerate() {
-            Self::reload_timestamps(shared, segment, at + 1 == count)?;
+            self.reload_timestamps(segment, at + 1 == count)?;
         }
         Ok(())
     }
@@ -633,12 +647,13 @@ impl PartitionLog {
     }
 
     /// The greatest timestamp of a segment: from its time index and the batches after its last
-    /// entry. Also completes the indexes of that tail.
+    /// entry. Requests a scrub, which rebuilds the indexes, if one of them looks wrong.
     pub(super) fn reload_timestamps(
-        shared: &Shared,
+        &self,
         segment: &mut Segment,
         is_active: bool,
     ) -> Result<(), FileError> {
+        let shared = &*self.shared;
         segment.max_timestamp = segment
             .times
             .last()
@@ -666,10 +681,17 @@ impl PartitionLog {
         if let Some(last) = segment.times.last() {
             let position = segment.seek(shared, |entry| entry.relative <= last.relative)?;
             is_intact &= scan.confirms(segment.base, last, position)?;
+            // Entries are missing between the time index's last one and the batches that were read.
+            is_intact &= position >= from || greatest == segment.max_timestamp;
+        } else {
+            is_intact &= from == 0;
         }
         if !is_intact {
-            tracing::warn!(event = "time_index_ignored", path = %segment.path.display(), "the segment's time index is missing, stale or corrupt; reading the timestamps from the segment");
             greatest = greatest_from(0, None)?;
+        }
+        let has_entries = segment.size > INDEXED_BYTES_MIN || segment.offsets.len() > 0;
+        if !is_intact || (!is_active && from == 0 && has_entries) {
+            self.request_scrub(segment.base);
         }
         segment.max_timestamp = greatest;
         segment.load_first_timestamp(shared)?;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_io::fs::{File, OpenMode};
 use chronik_types::{Offset, Timestamp};
 
+use super::index_builder::IndexBuilder;
 use super::scan::SegmentScan;
 use crate::batch::{Batches, Header};
 use crate::error::FileError;
@@ -32,6 +33,8 @@ pub(super) struct Segment {
     pub(super) base: Offset,
     pub(super) path: PathBuf,
     pub(super) size: u64,
+    /// Replaced by a cut, so that a scrub can tell whether the bytes are still those it began with.
+    pub(super) contents: Arc<()>,
     file: Option<Arc<dyn File>>,
     /// Written since the last sync began.
     pub(super) dirty: bool,
@@ -72,6 +75,7 @@ impl Segment {
             base,
             path: dir.join(file_name(base, ".log")),
             size: 0,
+            contents: Arc::default(),
             file: None,
             dirty: false,
             offsets: Index::empty(dir.join(file_name(base, ".index"))),
@@ -231,6 +235,19 @@ impl Segment {
         self.flush_indexes(shared)
     }
 
+    /// Replaces the indexes and timestamps; the entries are written by the next flush.
+    pub(super) fn set_indexes(
+        &mut self,
+        shared: &Shared,
+        built: IndexBuilder,
+    ) -> Result<(), FileError> {
+        self.first_timestamp = built.first_timestamp;
+        self.max_timestamp = built.max_timestamp;
+        self.since_index = built.since_entry;
+        self.offsets.replace(&*shared.env.disk, built.offsets)?;
+        self.times.replace(&*shared.env.disk, built.times)
+    }
+
     pub(super) fn flush_indexes(&mut self, shared: &Shared) -> Result<(), FileError> {
         self.offsets.flush(&*shared.env.disk)?;
         self.times.flush(&*shared.env.disk)
@@ -273,6 +290,7 @@ impl Segment {
         cut.map_err(|e| FileError::new("truncate", &self.path, e))?;
         self.dirty = true;
         self.size = size;
+        self.contents = Arc::default();
         let disk = &*shared.env.disk;
         self.offsets
             .retain_prefix(disk, |entry| u64::from(entry.position) < size)?;

@@ -202,9 +202,5 @@ pub(super) async fn clean_detached(
         let _ = sender.send(clean(&own, &log, stopped).await);
     });
     let result = done.await.map_err(|_| LogError::Closed)?;
-    result.map_err(|error| match error {
-        CleanError::File(error) => LogError::File(error),
-        CleanError::Changed => LogError::Busy,
-        CleanError::Corrupt(corruption) => LogError::Corrupt(corruption.to_string()),
-    })
+    Ok(result?)
 }

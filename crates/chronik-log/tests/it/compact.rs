@@ -18,7 +18,7 @@ use crate::paused_disk::PausedDisk;
 use crate::support::*;
 
 /// By offset: key and value.
-type Records = BTreeMap<i64, (String, Option<String>)>;
+pub(crate) type Records = BTreeMap<i64, (String, Option<String>)>;
 
 pub(crate) fn compacted() -> LogConfig {
     LogConfig {

@@ -181,6 +181,55 @@ async fn probed(world: &SimWorld, probe: Probe) -> String {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_scrub_rebuilds_every_damaged_index_once() {
+    use Damage::*;
+    let (intact, _) = stopped().await;
+    for name in &FILES[..4] {
+        for damage in [Missing, Empty, Garbage, Plausible, Stale] {
+            let world = intact.copy().await;
+            match damage {
+                Stale => assert!(world.disk.damage(&path(name), |bytes| bytes.truncate(12))),
+                _ => spoil(&world, name, damage, &[]).await,
+            }
+            let (manager, _) = world.open().await;
+            let log = manager.all().remove(0);
+            log.set_config(config());
+            crate::damage::scrub(&log);
+            crate::damage::scrub(&log);
+            let rebuilt = manager.integrity_stats().indexes_rebuilt;
+            assert_eq!(rebuilt, 1, "{name} {damage:?}");
+            let [found, expected] = [&world, &intact].map(|w| read_file(&w.disk, &path(name)));
+            assert_eq!(found, expected, "{name} {damage:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_time_index_of_a_long_active_segment_hides_no_timestamp() {
+    let (world, _) = stopped().await;
+    spoil(&world, FILES[3], Damage::Stale, &[]).await;
+    // The peak timestamp is at batch 66; the start reads only the batches after it.
+    let mut options = options();
+    options.index_sync_bytes = 100;
+    let (manager, _) = world.open_with(options).await;
+    let found = manager.all()[0].max_timestamp(Offset::new(END)).unwrap();
+    assert_eq!(found.unwrap().1.as_millis(), timestamp(66) + 1);
+    assert_eq!(manager.take_scrub_request().unwrap().1, Offset::new(104));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_starts_on_a_full_disk_without_its_partition_metadata() {
+    let (world, _) = stopped().await;
+    spoil(&world, FILES[6], Damage::Missing, &[]).await;
+    world.fill();
+    let (manager, _) = world.open().await;
+    world.disk.set_capacity(None);
+    append(&manager.all()[0], nth(BATCHES)).unwrap();
+    manager.close().await.unwrap();
+    assert_eq!(*world.ended.lock().unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_damage_to_a_derived_file_changes_an_answer() {
     use Damage::*;
     let (intact, older_snapshot) = stopped().await;

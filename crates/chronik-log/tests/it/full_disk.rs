@@ -20,7 +20,7 @@ impl SimWorld {
     }
 
     /// Another program takes every free byte.
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         self.disk.set_capacity(Some(self.used()));
     }
 }

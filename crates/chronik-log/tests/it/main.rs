@@ -3,6 +3,7 @@
 mod compact;
 mod copied;
 mod crash;
+mod damage;
 mod derived;
 mod derived_table;
 mod faults;

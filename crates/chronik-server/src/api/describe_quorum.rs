@@ -171,6 +171,11 @@ fn image_of(node: &Broker) -> NodeImage {
         cause: stall.cause.name().into(),
         waited_ms: millis(stall.waited),
     });
+    let corrupt_since = node.replicas.logs().integrity_stats().corrupt_since;
+    let stalls = stalls.chain(corrupt_since.map(|since| NodeStall {
+        cause: "segment_repair".into(),
+        waited_ms: millis(node.env.clock.now().since(since)),
+    }));
     NodeImage {
         node_id: node.config.node_id.get(),
         end_offset: offset(age.end),

@@ -296,7 +296,10 @@ impl<S: ServedShard> Loaded<S> {
 
     /// Nothing is passed over that another replica still has.
     fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
-        if partition.leads_with_other_complete_replica() {
+        // Starts the repair. If the log cannot be read now, the next attempt does.
+        let _ = partition.log.locate_damage(at);
+        let is_lost = (partition.log.finding_at(at)).is_some_and(|finding| finding.is_lost);
+        if !is_lost && partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);
         }
         self.damaged_from.get_or_insert(at);

@@ -31,6 +31,7 @@ use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, HandshakeError};
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret};
 use crate::replica::manager::ReplicaManager;
+use crate::replica::range_fetch;
 use crate::replica::replication::follower_session;
 use crate::telemetry::log_once::LogOnce;
 
@@ -333,6 +334,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             let report = node_reports::answer(&services.replicas, &image, body);
             report.map_err(|error| error.to_string())
         }
+        Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
         Some(PeerApiKey::Join) => {
             let joined = membership::answer_join(&services.raft, &services.peers, body);
             joined.await

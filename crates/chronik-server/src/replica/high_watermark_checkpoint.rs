@@ -9,9 +9,11 @@
 //! 2                                            how many lines follow
 //! <topic id> <partition> <offset> <epoch>      everything below `offset` is committed; the record
 //! …                                            before it was written in `epoch`
+//! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the lines between count and this
 //! ```
 //!
-//! It is never synced: an old or missing file only means that less is known. A line counts only if the
+//! The checksum has the form of a partition's line, so that earlier releases read the file; theirs have
+//! no checksum. It is never synced: an old or missing file only means that less is known. A line counts only if the
 //! log has that very record, since a log may have been cut after the line was written.
 
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_io::sync::Mutex;
 use chronik_io::{Env, task};
 use chronik_log::PartitionLog;
-use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 use tokio::sync::Notify;
 
 use crate::replica::manager::ReplicaManager;
@@ -34,6 +36,8 @@ use crate::replica::replication::TopicIdPartition;
 
 const FILE: &str = "high-watermarks";
 const VERSION: &str = "1";
+/// No partition has this key.
+const CHECKSUM_KEY: TopicIdPartition = (TopicId::new(Uuid::ZERO), PartitionId::new(-1));
 /// A line has at most 90 bytes: enough for a million partitions.
 const FILE_BYTES_MAX: usize = 128 << 20;
 
@@ -65,7 +69,7 @@ impl HighWatermarks {
         });
         let before = match text {
             Ok(text) => parse(&text).unwrap_or_else(|| {
-                tracing::debug!(path = %path.display(), "ignoring an incomplete high watermark checkpoint");
+                tracing::info!(event = "high_watermarks_ignored", path = %path.display(), "ignoring an incomplete or corrupt high watermark checkpoint; the high watermarks come from the replicas");
                 BTreeMap::new()
             }),
             Err(error) => {
@@ -164,21 +168,25 @@ impl HighWatermarks {
 }
 
 fn format(known: &BTreeMap<TopicIdPartition, Known>) -> String {
-    let mut text = format!("{VERSION}\n{}\n", known.len());
+    let mut lines = String::new();
     for ((topic, partition), (offset, epoch)) in known {
-        text += &format!("{topic} {partition} {offset} {epoch}\n");
+        lines += &format!("{topic} {partition} {offset} {epoch}\n");
     }
-    text
+    let (count, (topic, partition)) = (known.len() + 1, CHECKSUM_KEY);
+    let checksum = u64::from(chronik_log::checksum(lines.as_bytes())) + 1;
+    format!("{VERSION}\n{count}\n{lines}{topic} {partition} {checksum} 0\n")
 }
 
 /// `None` for anything but a whole file of this version.
-fn parse(text: &[u8]) -> Option<BTreeMap<TopicIdPartition, Known>> {
-    let text = std::str::from_utf8(text).ok()?.strip_suffix('\n')?;
+fn parse(file: &[u8]) -> Option<BTreeMap<TopicIdPartition, Known>> {
+    let text = std::str::from_utf8(file).ok()?.strip_suffix('\n')?;
     let (version, rest) = text.split_once('\n')?;
     let (count, lines) = rest.split_once('\n').unwrap_or((rest, ""));
     let known: Option<BTreeMap<TopicIdPartition, Known>> = lines.lines().map(parse_line).collect();
-    let known = known?;
-    (version == VERSION && count.parse() == Ok(known.len())).then_some(known)
+    let mut known = known?;
+    let is_whole = version == VERSION && count.parse() == Ok(known.len());
+    let has_checksum = known.remove(&CHECKSUM_KEY).is_some();
+    (is_whole && (!has_checksum || format(&known).as_bytes() == file)).then_some(known)
 }
 
 fn parse_line(line: &str) -> Option<(TopicIdPartition, Known)> {
@@ -200,7 +208,6 @@ mod tests {
 
     use chronik_io::fs::RealDisk;
     use chronik_io::{Clock, Exit, Rng};
-    use chronik_types::Uuid;
 
     use super::*;
 
@@ -221,6 +228,18 @@ mod tests {
         assert_eq!(parse(format(&none).as_bytes()), Some(none));
         assert_eq!(parse(text.replacen('1', "2", 1).as_bytes()), None);
         assert_eq!(parse(&vec![0; text.len()]), None);
+    }
+
+    #[test]
+    fn a_changed_digit_is_detected_and_a_file_without_a_checksum_is_read() {
+        let topic = TopicId::new(Uuid::from_bytes([7; 16]));
+        let known = parse(format!("1\n1\n{topic} 0 12 3\n").as_bytes()).unwrap();
+        assert_eq!(known.len(), 1);
+        let text = format(&known);
+        assert!(text.lines().skip(2).all(|line| parse_line(line).is_some()));
+        for (right, wrong) in [(" 12 ", " 13 "), (" 3\n", " 4\n"), (" 0 12", " 1 12")] {
+            assert_eq!(parse(text.replacen(right, wrong, 1).as_bytes()), None);
+        }
     }
 
     #[test]

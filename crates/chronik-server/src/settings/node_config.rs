@@ -90,6 +90,10 @@ pub struct NodeConfig {
     pub produce_pipeline_max: usize,
     /// `chronik.old.reads.bytes.per.second`; `None` is chosen at start, 0 is no limit.
     pub old_reads_bytes_per_second: Option<u64>,
+    /// `chronik.scrub.bytes.per.second`; 0 turns the scrub off.
+    pub scrub_bytes_per_second: u64,
+    /// `chronik.scrub.interval.ms`
+    pub scrub_interval: Duration,
     /// `chronik.journal.file.bytes`
     pub journal_file_bytes: u64,
     /// `chronik.journal.files.max`
@@ -245,6 +249,8 @@ impl NodeConfig {
                 .filter(|bytes| *bytes > 0),
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
             old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
+            scrub_bytes_per_second: read.parsed("chronik.scrub.bytes.per.second")?,
+            scrub_interval: read.millis("chronik.scrub.interval.ms")?,
             journal_file_bytes: read.parsed("chronik.journal.file.bytes")?,
             journal_files_max: read.parsed("chronik.journal.files.max")?,
             checkpoint_bytes_max: read.parsed("chronik.checkpoint.max.bytes")?,

@@ -1,8 +1,8 @@
-//! The metrics of the journal, of checkpoints and of the log cleaner.
+//! The metrics of the journal, of checkpoints, of the log cleaner and of the scrub.
 
 use std::time::Duration;
 
-use chronik_log::{LogStats, SYNC_MICROS_BOUNDS};
+use chronik_log::{IntegrityStats, LogStats, SYNC_MICROS_BOUNDS};
 use prometheus_client::metrics::MetricType;
 
 use super::scrape::{Scrape, Value};
@@ -35,6 +35,43 @@ pub(crate) fn add(scrape: &mut Scrape, logs: &LogStats) {
         "Largest dirty ratio of a compacted partition, in percent.",
         logs.cleaner_dirty_percent_max,
     );
+}
+
+/// Adds the metrics of scrub and repair.
+pub(crate) fn add_integrity(scrape: &mut Scrape, stats: &IntegrityStats) {
+    for (name, help, total) in [
+        (
+            "scrub_bytes",
+            "Bytes of segments verified by the scrub.",
+            stats.scrubbed_bytes,
+        ),
+        (
+            "scrub_passes",
+            "Completed passes of the scrub.",
+            stats.scrub_passes,
+        ),
+        (
+            "indexes_rebuilt",
+            "Segments whose indexes were rebuilt.",
+            stats.indexes_rebuilt,
+        ),
+        (
+            "corrupt_ranges_found",
+            "Corrupt ranges found in segments.",
+            stats.ranges_found,
+        ),
+        (
+            "corrupt_ranges_repaired",
+            "Corrupt ranges repaired from another replica.",
+            stats.ranges_repaired,
+        ),
+    ] {
+        scrape
+            .family(MetricType::Counter, name, help)
+            .add(&[], total);
+    }
+    let help = "Corrupt ranges of segments that are not repaired.";
+    scrape.gauge("corrupt_ranges", help, stats.ranges_corrupt);
 }
 
 /// Each running total is a counter, and is also served under its former name. OpenMetrics forbids

@@ -47,10 +47,14 @@ pub enum Kind {
     Tail,
     /// A part of a node's journal cannot be read.
     Hole,
+    /// Files that are derived from a log are missing, empty, stale or garbage.
+    Derived,
+    /// Bytes of one node's segments are flipped.
+    Flip,
 }
 
 /// Each kind with its name, and how often it is drawn.
-const KINDS: [(&str, Kind, u64); 15] = [
+const KINDS: [(&str, Kind, u64); 17] = [
     ("nothing", Kind::Nothing, 0),
     ("machine", Kind::Machine, 8),
     ("power", Kind::Power, 6),
@@ -66,6 +70,8 @@ const KINDS: [(&str, Kind, u64); 15] = [
     ("metadata", Kind::Metadata, 1),
     ("tail", Kind::Tail, 1),
     ("hole", Kind::Hole, 1),
+    ("derived", Kind::Derived, 1),
+    ("flip", Kind::Flip, 1),
 ];
 
 impl Kind {
@@ -219,6 +225,10 @@ impl Fault {
             Kind::Metadata => damage(Damage::ShortMetadata),
             Kind::Tail => damage(Damage::JournalTail),
             Kind::Hole => damage(Damage::JournalHole),
+            Kind::Derived => damage(Damage::DerivedFiles {
+                age: millis(&world.rng, 50, 2_000),
+            }),
+            Kind::Flip => damage(Damage::FlippedBytes),
         })
     }
 

@@ -12,7 +12,7 @@ use chronik_io::Rng;
 use chronik_io::fs::{Disk as _, SimDisk};
 
 use super::blows::any;
-use super::is_whole;
+use super::{corruption, is_whole};
 use crate::machine::DATA_DIR;
 use crate::trouble::millis;
 use crate::world::{Stuck, World};
@@ -37,18 +37,23 @@ pub(super) enum Damage {
     JournalTail,
     /// A frame within the journal is noise.
     JournalHole,
+    /// Derived files are lost or wrong; stale ones are as they were so long ago.
+    DerivedFiles { age: Duration },
+    /// Some batches have a flipped bit.
+    FlippedBytes,
 }
 
 /// One disk is damaged, and the cluster becomes whole again.
 pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result<(), Stuck> {
     until_whole(world, "the cluster is not whole before a disk is damaged")?;
     let mut copy = None;
-    if let Damage::OldCopy { age } = damage {
+    if let Damage::OldCopy { age } | Damage::DerivedFiles { age } = damage {
         copy = Some(world.machines[at].copy_disk());
         world.run_for(age)?;
         until_whole(world, "the cluster is not whole before an old disk comes")?;
     }
-    world.machines[at].may_refuse = Some(REFUSAL);
+    let must_heal = matches!(damage, Damage::DerivedFiles { .. } | Damage::FlippedBytes);
+    world.machines[at].may_refuse = (!must_heal).then_some(REFUSAL);
     world.cut_power(at);
     let machine = &mut world.machines[at];
     machine.disk_changes += 1;
@@ -60,6 +65,11 @@ pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result
         Damage::ShortMetadata => cut_metadata(&machine.disk, &world.rng),
         Damage::JournalTail => spoil_journal(&machine.disk, &world.rng, true),
         Damage::JournalHole => spoil_journal(&machine.disk, &world.rng, false),
+        Damage::DerivedFiles { .. } => {
+            let old = copy.as_ref().unwrap_or(&machine.disk);
+            corruption::spoil_derived_files(&machine.disk, old, &world.rng)
+        }
+        Damage::FlippedBytes => corruption::flip_bytes(&machine.disk, &world.rng),
     };
     world.note(&format!(
         "the disk of {} has changed: {what}",
@@ -67,7 +77,12 @@ pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result
     ));
     let healed = until_whole(world, "the cluster does not heal a damaged disk");
     world.machines[at].may_refuse = None;
-    healed
+    healed?;
+    if damage == Damage::FlippedBytes {
+        corruption::until_repaired(world, at)?;
+        until_whole(world, "the cluster is not whole after a repair")?;
+    }
+    Ok(())
 }
 
 fn until_whole(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
@@ -106,7 +121,7 @@ pub(super) fn lose_majority(world: &mut World<'_>) -> Result<(), Stuck> {
     until_whole(world, "the cluster is not whole though all disks are back")
 }
 
-fn paths(disk: &SimDisk, dir: &str, suffix: &str) -> Vec<PathBuf> {
+pub(super) fn paths(disk: &SimDisk, dir: &str, suffix: &str) -> Vec<PathBuf> {
     let dir = PathBuf::from(format!("{DATA_DIR}/{dir}"));
     let entries = disk.list(&dir).unwrap_or_default().into_iter();
     let names = entries.map(|entry| entry.name);

@@ -1,4 +1,4 @@
-//! What sending from Linux's page cache needs to know of it and to do with it.
+//! Linux's page cache: what is resident, detaching pages from sockets, and reading past it.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -32,6 +32,28 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     // SAFETY: exactly what was mapped above, of which nobody else knows.
     unsafe { libc::munmap(mapped, len) };
     told && pages.iter().all(|page| page & 1 == 1)
+}
+
+/// Reads with `O_DIRECT`. `None` on a filesystem without it, without `/proc`, at an unaligned offset,
+/// or if fewer bytes came than `buf` has.
+pub(super) fn read_direct(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags(libc::O_DIRECT);
+    let Ok(file) = options.open(format!("/proc/self/fd/{}", fd.as_raw_fd())) else {
+        return Ok(None);
+    };
+    let len = buf.len().next_multiple_of(BLOCK_BYTES);
+    let mut memory = vec![0; len + BLOCK_BYTES];
+    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+    let aligned = &mut memory[start..start + len];
+    match file.read_at(aligned, offset) {
+        Ok(read) if read >= buf.len() => {
+            buf.copy_from_slice(&aligned[..buf.len()]);
+            Ok(Some(buf.len()))
+        }
+        Err(error) if crate::is_device_error(&error) => Err(error),
+        Ok(_) | Err(_) => Ok(None),
+    }
 }
 
 /// Makes the cache let go of the folio with `offset`, though a socket refers to it. Only a write

@@ -11,7 +11,7 @@ use chronik_protocol::BatchError;
 use chronik_types::Offset;
 
 use crate::batch::{Header, headers};
-use crate::error::FileError;
+use crate::error::{FileError, LogError};
 use crate::index::open_if_there;
 
 /// Bytes read at a time; a larger batch is read whole.
@@ -31,6 +31,8 @@ pub(crate) enum CleanError {
 /// What is wrong with a segment.
 #[derive(Debug)]
 pub(crate) struct Corruption {
+    /// The segment's base offset.
+    pub(super) segment: Offset,
     path: PathBuf,
     position: u64,
     reason: String,
@@ -39,6 +41,16 @@ pub(crate) struct Corruption {
 impl From<FileError> for CleanError {
     fn from(error: FileError) -> Self {
         Self::File(error)
+    }
+}
+
+impl From<CleanError> for LogError {
+    fn from(error: CleanError) -> Self {
+        match error {
+            CleanError::File(error) => Self::File(error),
+            CleanError::Changed => Self::Busy,
+            CleanError::Corrupt(corruption) => Self::Corrupt(corruption.to_string()),
+        }
     }
 }
 
@@ -72,6 +84,7 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn corrupt(&self, position: u64, reason: impl Into<String>) -> CleanError {
         CleanError::Corrupt(Corruption {
+            segment: self.base,
             path: self.path.clone(),
             position,
             reason: reason.into(),

@@ -33,11 +33,24 @@ impl PartitionLog {
         let path = self.dir.join(epochs::FILE_NAME);
         tracing::warn!(event = "epochs_unreadable", path = %path.display(), "the leader epoch checkpoint is missing, corrupt or stale; rebuilding it from the log");
         state.epochs.clear();
+        // No CRC covers a batch's epoch and base offset, so it counts only if the next batch follows it.
+        let mut pending: Option<Header> = None;
         for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
             segment.scan(&self.shared)?.headers(0, |header, _| {
-                state.epochs.assign(header.leader_epoch, header.base_offset);
+                if Some(header.leader_epoch) < state.epochs.latest() {
+                    return true;
+                }
+                if let Some(batch) = pending.replace(*header)
+                    && precedes(&batch, header)
+                    && state.epochs.latest() < Some(batch.leader_epoch)
+                {
+                    state.epochs.assign(batch.leader_epoch, batch.base_offset);
+                }
                 true
             })?;
+        }
+        if let Some(last) = pending.filter(|last| state.epochs.latest() < Some(last.leader_epoch)) {
+            state.epochs.assign(last.leader_epoch, last.base_offset);
         }
         state.epochs_dirty = true;
         Ok(())
@@ -80,13 +93,21 @@ impl PartitionLog {
     /// The first and the last batch, as far as they have records at or above the log start.
     fn outer_batches(&self, state: &mut State) -> Result<Vec<Header>, FileError> {
         let shared = &*self.shared;
-        let (mut first, mut last) = (None, None);
-        if let Some(segment) = state.segments.iter_mut().find(|segment| segment.size > 0) {
+        let (mut leading, mut last) = (Vec::new(), None);
+        for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
             segment.scan(shared)?.headers(0, |header, _| {
-                first = Some(*header);
-                false
+                leading.push(*header);
+                leading.len() < 2
             })?;
+            if leading.len() == 2 {
+                break;
+            }
         }
+        // A corrupt header must not discredit the checkpoint, by which it can be repaired.
+        let first = match leading[..] {
+            [first, second] if !precedes(&first, &second) => Some(second),
+            _ => leading.first().copied(),
+        };
         if let Some(segment) = state.segments.iter_mut().rfind(|segment| segment.size > 0) {
             let size = segment.size;
             let from = segment.seek(shared, |entry| u64::from(entry.position) < size)?;
@@ -102,4 +123,10 @@ impl PartitionLog {
             .filter(is_in_log)
             .collect())
     }
+}
+
+/// Whether the offsets and epochs of two consecutive batches are in order.
+fn precedes(batch: &Header, next: &Header) -> bool {
+    batch.next_offset() <= next.base_offset
+        && (0..=next.leader_epoch.get()).contains(&batch.leader_epoch.get())
 }

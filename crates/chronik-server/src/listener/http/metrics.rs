@@ -19,6 +19,7 @@ pub(super) async fn render(node: &Broker) -> String {
     add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
+    log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.image_age().add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);

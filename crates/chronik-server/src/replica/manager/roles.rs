@@ -45,6 +45,8 @@ impl ReplicaManager {
         };
         partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
         if let Some(broker_epoch) = broker_epoch {
+            // A log that cannot be read now is checked again at its next change of role.
+            let _ = partition.log.reject_later_epoch(told.leader_epoch);
             if told.leader == Some(self.node) {
                 partition.settle().await;
                 partition.lead(&registration(told), told.unclean_epoch);
@@ -67,7 +69,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Whether this node's log is damaged, and whoever leads has all that was committed: a cleanly
+    /// Whether this node's log is offline, and the leader has all that was committed: a cleanly
     /// elected leader, since the metadata knows what this process has lost. After an unclean election
     /// that this replica has not followed, nobody else may have what is left here, unless the partition
     /// has only come back to this node: nobody counts on what it had before.
@@ -79,12 +81,9 @@ impl ReplicaManager {
         let is_led = told.leader.is_some_and(|leader| leader != self.node);
         let counts_here = told.isr.contains(&self.node) || told.elr.contains(&self.node);
         let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());
-        let resigned_in = (self.get(topic, id).ok()).and_then(|held| held.resigned_in());
-        let is_damaged = is_offline || resigned_in.is_some();
-        // An unclean election up to the epoch that it led is part of its own history.
-        let is_followed = told.unclean_epoch <= resigned_in;
+        let is_clean = told.unclean_epoch.is_none();
         let is_added = told.adding.contains(&self.node);
-        is_led && !counts_here && is_damaged && (is_followed || is_added)
+        is_led && !counts_here && is_offline && (is_clean || is_added)
     }
 
     fn open(

@@ -7,8 +7,8 @@ mod throttles;
 use chronik_controller::{MetadataRecord, PartitionRegistration};
 use chronik_log::{AppendAsLeader, LogConfig, PartitionKey};
 use chronik_protocol::{BatchBuilder, Codec};
-use chronik_replication::{Acks, IsrProposal};
-use chronik_types::{Durability, ErrorCode, LeaderEpoch, PartitionEpoch, Timestamp, TopicName};
+use chronik_replication::Acks;
+use chronik_types::{Durability, LeaderEpoch, PartitionEpoch, Timestamp, TopicName};
 
 use super::*;
 use crate::replica::partition::{Committed, LeadershipLost};
@@ -416,7 +416,7 @@ fn led_by_other(
 }
 
 #[tokio::test]
-async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_if_its_log_is_copied_anew() {
+async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_after_a_leader_change() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -424,10 +424,8 @@ async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_if_its_log_
     let written = led.append(Acks::Leader, |log, _| log.append(batch()));
     assert!(written.is_ok());
     led.resign();
-    let (topic, partition) = led.key();
+    let (topic, _) = led.key();
     decide(&manager, &mut image, vec![led_by_other(led.key(), None)]).await;
-    let copied = manager.get(topic, partition).unwrap();
-    assert!(!Arc::ptr_eq(&led, &copied), "it begins anew");
     let told = || {
         crate::testing::scraped(|scrape| manager.traffic().add_metrics(scrape, &BTreeMap::new()))
     };
@@ -439,27 +437,11 @@ async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_if_its_log_
 }
 
 #[tokio::test]
-async fn a_log_that_was_found_damaged_while_it_led_is_copied_anew_from_the_next_leader() {
-    // An unclean election goes before what it has led itself, or comes after.
-    for (unclean_epoch, end) in [(None, 0), (Some(0), 0), (Some(1), 1)] {
+async fn a_leader_that_resigned_keeps_its_log() {
+    for unclean_epoch in [None, Some(0), Some(1)] {
         let found = end_after(Partition::resign, unclean_epoch.map(LeaderEpoch::new)).await;
-        assert_eq!(found, Offset::new(end), "{unclean_epoch:?}");
+        assert_eq!(found, Offset::new(1), "{unclean_epoch:?}");
     }
-}
-
-#[tokio::test]
-async fn a_log_whose_resignation_was_refused_is_kept_when_another_node_leads_later() {
-    let refused = |led: &Partition| {
-        led.resign();
-        let proposal = IsrProposal {
-            leader_epoch: LeaderEpoch::new(0),
-            partition_epoch: PartitionEpoch::new(0),
-            isr: vec![(OTHER, None)],
-        };
-        assert!(led.resigned_in().is_some());
-        led.on_proposal_answered(&proposal, Err(ErrorCode::IneligibleReplica));
-    };
-    assert_eq!(end_after(refused, None).await, Offset::new(1));
 }
 
 #[tokio::test]

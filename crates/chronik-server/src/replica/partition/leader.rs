@@ -252,13 +252,14 @@ impl Partition {
         self.lock().deletions.notify_waiters();
     }
 
-    /// The log was found damaged: another replica in sync is to lead, and this one is copied anew
-    /// then. It may come to nothing: as long as this node leads, ask again.
+    /// The log was found damaged: another replica in sync is to lead. The log is kept, and
+    /// repaired by `tasks::repair`. The proposal may fail: call again as long as this node leads.
     pub(crate) fn resign(&self) {
         self.with_leader(Leader::resign);
     }
 
     /// The epoch that this node leads and wants to end: see [`Self::resign`].
+    #[cfg(test)]
     pub(crate) fn resigned_in(&self) -> Option<LeaderEpoch> {
         let mut state = self.lock();
         let leader = state.leader().ok()?;

@@ -1,10 +1,12 @@
-//! Reads for consumers. Keeps I2: nothing at or above the high watermark is returned.
+//! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark,
+//! and a follower no corrupt batch.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::task;
-use chronik_log::{FileRegion, ReadError};
+use chronik_log::{FileRegion, LogRead, ReadError};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::{Partition, Positions};
@@ -60,6 +62,10 @@ impl Partition {
                 read.inspect(|records| throttle.spend(clock.now(), records.len()))
             }
         };
+        let read = match read {
+            Err(error) if is_damage(&error) => self.read_past_damage(request, upto).await,
+            read => read,
+        };
         read.map_err(|error| {
             let code = of_read(&error);
             if code == ErrorCode::KafkaStorageError {
@@ -87,6 +93,54 @@ impl Partition {
         let region = self.log.read_zero_copy(from, copy.len(), upto);
         let region = region.filter(|region| region.len() == copy.len());
         region.map_or(records, Records::ZeroCopy)
+    }
+
+    /// Reads batches for a follower, at least one. A follower that receives a corrupt batch begins a new
+    /// stream, so the first read of a stream (`has_sent` is false) is always verified in full. Later
+    /// reads of recent appends leave the CRC to the follower.
+    pub(crate) async fn read_for_follower(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+        has_sent: bool,
+    ) -> Result<LogRead, ReadError> {
+        let (log, from, upto) = (Arc::clone(&self.log), offsets.start, offsets.end);
+        if from >= upto {
+            return log.read(from, bytes_max, upto, true);
+        }
+        let is_recent = log.is_recent(from);
+        if has_sent
+            && is_recent
+            && let Ok(read) = log.read(from, bytes_max, upto, true)
+            && log.is_in_sequence(from, &read)
+        {
+            return Ok(read);
+        }
+        task::blocking(move || {
+            if has_sent
+                && !is_recent
+                && let Ok(read) = log.read(from, bytes_max, upto, true)
+                && log.is_in_sequence(from, &read)
+                && read.checksums_fit()
+            {
+                return Ok(read);
+            }
+            log.read_verified(from, bytes_max, upto)
+        })
+        .await
+    }
+
+    /// Has the damage that a read met repaired, and serves the request if its own batches are intact.
+    async fn read_past_damage(
+        &self,
+        request: ReadRequest,
+        upto: Offset,
+    ) -> Result<Records, ReadError> {
+        let log = Arc::clone(&self.log);
+        let read = task::blocking(move || log.read_verified(request.from, request.max_bytes, upto));
+        let batches = read.await?.for_consumer().batches;
+        let fits = request.at_least_one || batches.len() <= request.max_bytes;
+        Ok(Records::Copied(if fits { batches } else { Bytes::new() }))
     }
 
     /// The largest leader epoch that is not above `epoch`, and the offset at which it ends.
@@ -132,6 +186,17 @@ impl Partition {
                     .await?
             }
         };
+        if !self.log.looks_intact(from, &read) {
+            return self.read_past_damage(request, upto).await;
+        }
         Ok(Records::Copied(read.batches))
+    }
+}
+
+fn is_damage(error: &ReadError) -> bool {
+    match error {
+        ReadError::Corrupt { .. } => true,
+        ReadError::File(error) => error.is_of_device(),
+        ReadError::OutOfRange { .. } | ReadError::Closed => false,
     }
 }

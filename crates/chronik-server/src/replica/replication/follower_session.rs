@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
-use chronik_io::task;
 use chronik_replication::FetchAnswer;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
@@ -57,6 +56,8 @@ struct Stream {
     told: (Offset, Offset),
     /// When a read last reached the log end.
     caught_up_at: Option<Instant>,
+    /// Whether any records were sent.
+    has_sent: bool,
 }
 
 struct Session {
@@ -190,6 +191,7 @@ impl Session {
             next: begin.held.log_end,
             told: (begin.held.high_watermark, begin.held.log_start),
             caught_up_at: None,
+            has_sent: false,
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
@@ -331,10 +333,9 @@ impl Stream {
         }
         let upto = log.offsets().log_end;
         let bytes = left.min(PARTITION_BYTES);
-        let read = match log.is_recent(from) {
-            true => log.read(from, bytes, upto, true),
-            false => task::blocking(move || log.read(from, bytes, upto, true)).await,
-        };
+        let read = (self.partition)
+            .read_for_follower(from..upto, bytes, self.has_sent)
+            .await;
         let read = read.map_err(|error| ReplicaFetchError::read(&error, positions.log_start))?;
         if read.batches.is_empty() {
             return Ok(None);
@@ -346,6 +347,7 @@ impl Stream {
             read.next_offset
         );
         self.next = read.next_offset;
+        self.has_sent = true;
         self.told = (positions.high_watermark, positions.log_start);
         let part = ReplicaFetchPartition {
             index: 0,

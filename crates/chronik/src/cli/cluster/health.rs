@@ -190,6 +190,9 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
         .into_iter()
         .flat_map(|image| &image.stalls);
     problems.extend(stalls.map(|(cause, waited)| {
+        if cause == "segment_repair" {
+            return format!("has had a corrupt segment for {}", span(*waited));
+        }
         format!(
             "has requests that have waited {} for {cause}",
             span(*waited)

@@ -5,6 +5,7 @@
 //! log, which leads a partition as well.
 
 mod clocks;
+mod corrupt;
 mod disks;
 mod double;
 mod emptied;

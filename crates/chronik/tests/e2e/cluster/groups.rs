@@ -152,7 +152,7 @@ async fn the_events_of_a_group_are_told_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_with_a_damaged_log_gives_way_and_copies_it_anew() {
+async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
     const OFFSETS_TOPIC: &str = "__consumer_offsets";
     // Group "a" is kept in partition 47 of 50.
     const OF_A: i32 = 47;
@@ -196,14 +196,14 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_copies_it_anew() {
     };
     let is_led_by_it = |told: &Told| told.partitions[&shard].leader == preferred;
     elect(&cluster);
-    for event in ["group_shard_unusable", "damaged_log_replaced"] {
+    for event in ["group_shard_unusable", "segment_repaired"] {
         cluster.until_told(damaged, event).await;
     }
     let elsewhere = |told: &Told| told.in_sync(3) && !is_led_by_it(told);
     cluster.until_all_tell(&nodes, &topics, elsewhere).await;
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
 
-    // Its new copy is whole.
+    // Its log is intact again.
     elect(&cluster);
     let back = |told: &Told| told.in_sync(3) && is_led_by_it(told);
     cluster.until_all_tell(&nodes, &topics, back).await;

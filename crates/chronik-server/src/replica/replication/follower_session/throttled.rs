@@ -128,6 +128,7 @@ impl Session {
                 Ok(None) => stream.caught_up_at = Some(now),
                 Ok(Some((part, has_more))) => {
                     stream.next = read.stream.next;
+                    stream.has_sent = true;
                     stream.caught_up_at = (!has_more).then_some(now);
                     bytes += part.records.len();
                     parts.push(ReplicaFetchPartition { index, ..part });

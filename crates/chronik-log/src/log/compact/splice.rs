@@ -1,0 +1,129 @@
+//! Rewrites a segment with other batches in the place of a corrupt range, and swaps it in as a
+//! compaction does. Everything outside the range is copied byte for byte.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use chronik_io::fs::read_up_to;
+use chronik_io::task::blocking;
+
+use super::range::Facts;
+use super::rewrite::Rewrite;
+use super::source::{CHUNK_BYTES, Walk};
+use crate::batch::{Batches, HEADER_BYTES};
+use crate::error::{FileError, LogError};
+use crate::log::index_builder::IndexBuilder;
+use crate::log::segment::Segment;
+use crate::log::verifier::{Checked, Damage, Medium, Verifier};
+use crate::log::{LogRead, PartitionLog};
+
+impl PartitionLog {
+    pub(in crate::log) async fn splice(
+        self: &Arc<Self>,
+        damage: &Damage,
+        intact: &LogRead,
+    ) -> Result<(), LogError> {
+        let _alone = self.shared.cleaning_alone.lock().await;
+        let (facts, source, mut rewrite) = self.plan_splice(damage)?;
+        self.check_room()?;
+        self.remove_cleaned(facts.base)?;
+        let mut replacement = intact.batches.to_vec();
+        if intact.next_offset < damage.offsets.end {
+            // The rest of the range must not look like a gap that compaction has left.
+            replacement.extend([0; HEADER_BYTES]);
+        }
+        let range = damage.bytes.clone();
+        let (mut rewrite, copied) = blocking(move || {
+            let copied = copy(&mut rewrite, source, range, replacement.into());
+            (rewrite, copied)
+        })
+        .await;
+        let synced = match copied {
+            Ok(()) => self.sync_cleaned(&mut rewrite).await,
+            Err(error) => Err(error.into()),
+        };
+        if let Err(error) = synced {
+            self.discard(rewrite.cleaned);
+            return Err(error.into());
+        }
+        Ok(self.swap(&[facts], rewrite.cleaned).await?)
+    }
+
+    /// Only a closed and checkpointed segment can be swapped: brings that about for a later attempt.
+    fn plan_splice(
+        self: &Arc<Self>,
+        damage: &Damage,
+    ) -> Result<(Facts, Verifier, Rewrite), LogError> {
+        let mut state = self.lock();
+        state.check_unchanged(damage)?;
+        if self.shared.is_closing.load(Ordering::Relaxed) {
+            return Err(LogError::Closed);
+        }
+        let at = state.segment_of(damage.segment).ok_or(LogError::Busy)?;
+        if at + 1 == state.segments.len() {
+            let end = state.log_end;
+            self.roll(&mut state, end, self.shared.env.clock.wall())?;
+        }
+        let facts = state.facts()[at];
+        if !facts.settled {
+            self.list_dirty(&mut state);
+            self.shared.want_roll_sync();
+            return Err(LogError::Busy);
+        }
+        state.lowest_cut = None;
+        let source = self.verifier(&state, at, Medium::PageCache)?;
+        let rewrite = Rewrite {
+            shared: Arc::clone(&self.shared),
+            walk: Walk::new(&self.shared.env.disk, Vec::new()),
+            cleaned: Segment::new_cleaned(&self.dir, facts.base, state.segments[at].written_at),
+            index_interval: state.config.index_interval_bytes,
+        };
+        Ok((facts, source.ok_or(LogError::Busy)?, rewrite))
+    }
+}
+
+/// Writes the new segment and its indexes.
+fn copy(
+    rewrite: &mut Rewrite,
+    source: Verifier,
+    replaced: Range<u64>,
+    replacement: Bytes,
+) -> Result<(), FileError> {
+    copy_range(rewrite, &source, 0..replaced.start)?;
+    append(rewrite, replacement)?;
+    copy_range(rewrite, &source, replaced.end..source.size)?;
+    let (shared, cleaned) = (&*rewrite.shared, &mut rewrite.cleaned);
+    let mut written = source.of_file(cleaned.file_to_write(shared)?, cleaned.size);
+    let mut indexes = IndexBuilder::new(cleaned.base, rewrite.index_interval);
+    while let Some(checked) = written.step()? {
+        if let Checked::Intact { position, header } = checked {
+            indexes.note(position, &header);
+        }
+    }
+    cleaned.set_indexes(shared, indexes)?;
+    cleaned.finish(shared)
+}
+
+fn copy_range(
+    rewrite: &mut Rewrite,
+    source: &Verifier,
+    range: Range<u64>,
+) -> Result<(), FileError> {
+    for position in range.clone().step_by(CHUNK_BYTES) {
+        let left = usize::try_from(range.end - position).unwrap_or(usize::MAX);
+        let bytes = read_up_to(&*source.file, position, left.min(CHUNK_BYTES));
+        let bytes = bytes.map_err(|e| FileError::new("read", &source.path, e))?;
+        append(rewrite, bytes)?;
+    }
+    Ok(())
+}
+
+fn append(rewrite: &mut Rewrite, bytes: Bytes) -> Result<(), FileError> {
+    let len = bytes.len() as u64;
+    let cleaned = &mut rewrite.cleaned;
+    cleaned.write(&rewrite.shared, &Batches::verbatim(bytes))?;
+    cleaned.size += len;
+    Ok(())
+}

@@ -1,0 +1,278 @@
+//! The corrupt ranges of a log: finding them, remembering them, and reading around them.
+//!
+//! Keeps I2: a follower is sent only batches that were checked, so damage does not spread.
+//! Findings are in memory only; after a restart a read or the scrub finds them again.
+//!
+//! - `repair`: puts another replica's batches in the place of a corrupt range.
+
+mod repair;
+
+use chronik_io::fs::read_up_to;
+use chronik_types::{Instant, LeaderEpoch, Offset};
+
+use super::verifier::{Checked, Damage, Medium, Verifier};
+use super::{Gate, LogRead, PartitionLog, State};
+use crate::batch::headers;
+use crate::error::{FileError, ReadError};
+
+/// Corrupt ranges remembered per log. Further ones are found again once these are repaired.
+const FINDINGS_MAX: usize = 1024;
+
+/// A corrupt range that is not repaired yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Finding {
+    /// Its first offset.
+    pub from: Offset,
+    /// Its end, exclusive.
+    pub upto: Offset,
+    /// When it was found.
+    pub since: Instant,
+    /// Whether every other replica with all committed records has responded that it lacks the range.
+    pub is_lost: bool,
+}
+
+impl PartitionLog {
+    /// The known corrupt ranges, in the order of their offsets.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        self.lock().findings.values().copied().collect()
+    }
+
+    /// The known corrupt range that holds `offset`.
+    #[must_use]
+    pub fn finding_at(&self, offset: Offset) -> Option<Finding> {
+        let state = self.lock();
+        let (_, finding) = state.findings.range(..=offset).next_back()?;
+        (offset < finding.upto).then_some(*finding)
+    }
+
+    /// Sets [`Finding::is_lost`] of the range that begins at `from`.
+    pub fn set_lost(&self, from: Offset, is_lost: bool) {
+        if let Some(finding) = self.lock().findings.get_mut(&from) {
+            finding.is_lost = is_lost;
+        }
+    }
+
+    /// Verifies the batches around `offset`, in the page cache and on the device, and returns the
+    /// corrupt range that holds it. Updates the findings. May wait for the disk.
+    pub fn locate_damage(&self, offset: Offset) -> Result<Option<Damage>, ReadError> {
+        let mut found = None;
+        for medium in [Medium::PageCache, Medium::Device] {
+            let from = offset.max(self.offsets().log_start);
+            let near = match self.damage_up_to(from, medium) {
+                Err(ReadError::OutOfRange { .. }) => break,
+                near => near?,
+            };
+            found = near.into_iter().find(|near| near.offsets.contains(&from));
+            if found.is_some() {
+                break;
+            }
+        }
+        if found.as_ref().map(|damage| damage.offsets.start) != Some(offset) {
+            self.forget_finding(&mut self.lock(), offset);
+        }
+        Ok(found)
+    }
+
+    /// The corrupt ranges between the last intact index entry and `offset`, inclusive.
+    pub(super) fn damage_up_to(
+        &self,
+        offset: Offset,
+        medium: Medium,
+    ) -> Result<Vec<Damage>, ReadError> {
+        let found = self.verify_from(offset, medium, |verifier, found| {
+            while verifier.next <= offset {
+                match verifier.step()? {
+                    Some(Checked::Damaged(damage)) => found.push(damage),
+                    Some(Checked::Intact { .. }) => {}
+                    None => break,
+                }
+            }
+            Ok(found.clone())
+        });
+        Ok(found?.unwrap_or_default())
+    }
+
+    /// Like [`Self::read`] with `at_least_one`, but returns only intact batches, and reads past
+    /// damage below `from`. Fails if the batch at `from` is corrupt. May wait for the disk.
+    pub fn read_verified(
+        &self,
+        mut from: Offset,
+        bytes_max: usize,
+        upto: Offset,
+    ) -> Result<LogRead, ReadError> {
+        loop {
+            let read = self.verify_from(from, Medium::PageCache, |verifier, found| {
+                let read = read_intact(verifier, found, from..upto, bytes_max)?;
+                Ok((read, verifier.end))
+            });
+            match read? {
+                Some((Some(read), _)) => return Ok(read),
+                Some((None, end)) if from < end && end < upto => from = end,
+                Some((None, _)) | None => return Ok(LogRead::nothing(from)),
+            }
+        }
+    }
+
+    /// Whether a result of [`Self::read`] needs no [`Self::read_verified`]: its batches hold
+    /// `from`, have no gaps, and have the log's epochs.
+    #[must_use]
+    pub fn is_in_sequence(&self, from: Offset, read: &LogRead) -> bool {
+        let (state, mut next) = (self.lock(), from);
+        let is_in_sequence = headers(&read.batches).all(|(at, header)| {
+            let expected = std::mem::replace(&mut next, header.next_offset());
+            let follows = header.base_offset == expected || (at == 0 && header.base_offset < from);
+            follows && state.epochs.agree_with(&header, state.log_start)
+        });
+        is_in_sequence && next > from
+    }
+
+    /// Whether batches that were read for a consumer show no sign of damage.
+    #[must_use]
+    pub fn looks_intact(&self, from: Offset, read: &LogRead) -> bool {
+        let may_have_gaps = read.batches.is_empty() || self.lock().may_have_gaps();
+        read.checksums_fit() && (may_have_gaps || self.is_in_sequence(from, read))
+    }
+
+    /// No batch has a later epoch than the partition's `current` one. If a single batch has, its header
+    /// is corrupt and recovery took the epoch from there: forgets the epoch, and has the batch verified.
+    pub fn reject_later_epoch(&self, current: LeaderEpoch) -> Result<(), FileError> {
+        let state = &mut *self.lock();
+        let latest = state.epochs.entries().last().copied();
+        let Some((later, start)) = latest.filter(|(epoch, _)| *epoch > current) else {
+            return Ok(());
+        };
+        let Some(at) = state.segment_of(start) else {
+            return Ok(());
+        };
+        // The journal may have appended batches after it, whose epochs the later one has hidden.
+        let (mut epochs, mut claims) = (state.epochs.clone(), 0);
+        epochs.truncate_end(start);
+        for segment in state.segments.range_mut(at..).filter(|s| s.size > 0) {
+            segment.scan(&self.shared)?.headers(0, |header, _| {
+                if header.leader_epoch == later {
+                    claims += 1;
+                } else if header.base_offset > start {
+                    epochs.assign(header.leader_epoch, header.base_offset);
+                }
+                claims < 2
+            })?;
+        }
+        if claims == 1 {
+            (state.epochs, state.epochs_dirty) = (epochs, true);
+            self.request_scrub(state.segments[at].base);
+        }
+        Ok(())
+    }
+
+    /// Runs `walk` on the segment of `offset` until the log has stayed the same meanwhile, and
+    /// records the damage that it collected. `None` if the segment has no batches.
+    fn verify_from<T>(
+        &self,
+        offset: Offset,
+        medium: Medium,
+        walk: impl Fn(&mut Verifier, &mut Vec<Damage>) -> Result<T, ReadError>,
+    ) -> Result<Option<T>, ReadError> {
+        loop {
+            let verifier = {
+                let state = self.lock();
+                state.check_readable(offset)?;
+                self.verifier(&state, state.segment_of(offset).unwrap_or(0), medium)?
+            };
+            let Some(mut verifier) = verifier else {
+                return Ok(None);
+            };
+            let mut found = Vec::new();
+            let sought = self.seek(&mut verifier, offset).map_err(ReadError::from);
+            let walked = sought.and_then(|()| walk(&mut verifier, &mut found));
+            let mut state = self.lock();
+            if state.generations() == verifier.generations {
+                for damage in found.iter().filter(|damage| !damage.offsets.is_empty()) {
+                    self.add_finding(&mut state, damage);
+                }
+                return walked.map(Some);
+            }
+        }
+    }
+
+    fn add_finding(&self, state: &mut State, damage: &Damage) {
+        let (from, upto) = (damage.offsets.start, damage.offsets.end);
+        if let Some(known) = state.findings.get_mut(&from) {
+            known.upto = upto;
+            return;
+        }
+        if state.findings.len() >= FINDINGS_MAX {
+            return;
+        }
+        let finding = Finding {
+            from,
+            upto,
+            since: self.shared.env.clock.now(),
+            is_lost: false,
+        };
+        state.findings.insert(from, finding);
+        self.shared.integrity.add_damaged(self.id());
+        tracing::error!(event = "segment_corrupt", path = %damage.path.display(), position = damage.bytes.start, %from, %upto, "a range of the segment is corrupt");
+    }
+
+    fn forget_finding(&self, state: &mut State, from: Offset) {
+        if state.findings.remove(&from).is_some() && state.findings.is_empty() {
+            self.shared.integrity.remove_damaged(self.id());
+        }
+    }
+}
+
+impl State {
+    pub(super) fn check_readable(&self, from: Offset) -> Result<(), ReadError> {
+        if matches!(self.gate, Gate::Deleted | Gate::Offline) {
+            return Err(ReadError::Closed);
+        }
+        if from < self.log_start || from > self.log_end {
+            return Err(ReadError::OutOfRange {
+                asked: from,
+                log_start: self.log_start,
+                log_end: self.log_end,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// The first run of intact batches in `wanted`; `None` if the segment has no record from there on.
+fn read_intact(
+    verifier: &mut Verifier,
+    found: &mut Vec<Damage>,
+    wanted: std::ops::Range<Offset>,
+    bytes_max: usize,
+) -> Result<Option<LogRead>, ReadError> {
+    let (mut start, mut len, mut next_offset) = (None, 0, wanted.start);
+    while next_offset < wanted.end {
+        match verifier.step()? {
+            None => break,
+            Some(Checked::Intact { header, .. }) if header.next_offset() <= wanted.start => {}
+            Some(Checked::Intact { position, header }) => {
+                start.get_or_insert(position);
+                if header.next_offset() > wanted.end || (len > 0 && len + header.size > bytes_max) {
+                    break;
+                }
+                (len, next_offset) = (len + header.size, header.next_offset());
+            }
+            Some(Checked::Damaged(damage)) => {
+                found.push(damage.clone());
+                if len > 0 {
+                    break;
+                }
+                if damage.offsets.end > wanted.start {
+                    let (path, position) = (damage.path, damage.bytes.start);
+                    return Err(ReadError::Corrupt { path, position });
+                }
+            }
+        }
+    }
+    let Some(start) = start else { return Ok(None) };
+    let batches = read_up_to(&*verifier.file, start, len);
+    Ok(Some(LogRead {
+        batches: batches.map_err(|e| FileError::new("read", &verifier.path, e))?,
+        next_offset,
+    }))
+}

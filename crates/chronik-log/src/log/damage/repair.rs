@@ -1,0 +1,143 @@
+//! Puts another replica's batches in the place of a corrupt range.
+//!
+//! Batches that fit overwrite the corrupt bytes, so a crash meanwhile harms nothing that was intact.
+//! If they do not fit, as between replicas that were compacted differently, the segment is rewritten
+//! (`compact/splice`). Keeps I1: no intact batch is removed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_io::ExitCode;
+use chronik_io::fs::{File, OpenMode};
+use chronik_io::task::{blocking, detached};
+use chronik_types::Offset;
+
+use super::Finding;
+use crate::batch::{HEADER_BYTES, headers};
+use crate::error::{FileError, LogError};
+use crate::log::verifier::Damage;
+use crate::log::{LogRead, PartitionLog, State};
+
+impl PartitionLog {
+    /// Repairs `damage` up to `intact.next_offset`, with all that another replica of the same history
+    /// holds from the start of the range up to there. What is left of the range stays a finding.
+    /// [`LogError::Busy`] means that the log has changed or needs a checkpoint: locate it again later.
+    pub async fn repair(self: &Arc<Self>, damage: Damage, intact: LogRead) -> Result<(), LogError> {
+        let log = Arc::clone(self);
+        // A swap that has begun must end even if the caller goes away.
+        detached(async move { log.replace_range(damage, intact).await }).await
+    }
+
+    async fn replace_range(
+        self: Arc<Self>,
+        damage: Damage,
+        intact: LogRead,
+    ) -> Result<(), LogError> {
+        let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
+        match blocking(move || log.overwrite(&range, &batches)).await? {
+            Some(file) => {
+                if let Err(e) = file.sync().await {
+                    let error = FileError::new("sync", &damage.path, e).to_string();
+                    self.shared.env.exit.fatal(ExitCode::Storage, &error).await;
+                }
+            }
+            None => self.splice(&damage, &intact).await?,
+        }
+        let mut state = self.lock();
+        for (_, header) in headers(&intact.batches) {
+            if state.generation == damage.generations.0 && state.epochs.correct(&header) {
+                state.epochs_dirty = true;
+                self.list_dirty(&mut state);
+            }
+        }
+        let (from, upto) = (intact.next_offset, damage.offsets.end);
+        if let Some(known) = state.findings.get(&damage.offsets.start).copied()
+            && from < upto
+        {
+            state.findings.insert(from, Finding { from, ..known });
+        }
+        self.forget_finding(&mut state, damage.offsets.start);
+        if state.cleaning.uncleanable.take().is_some() {
+            self.shared.consider_cleaning(&self);
+        }
+        let repaired = &self.shared.integrity.ranges_repaired;
+        repaired.fetch_add(u64::from(from == upto), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Writes the batches over the corrupt bytes, and returns the file to sync. `None` if they do not
+    /// fit, or if the device refuses the write.
+    fn overwrite(
+        &self,
+        damage: &Damage,
+        intact: &LogRead,
+    ) -> Result<Option<Arc<dyn File>>, LogError> {
+        let mut state = self.lock();
+        state.check_unchanged(damage)?;
+        if state.swapping || self.shared.is_closing.load(Ordering::Relaxed) {
+            return Err(LogError::Busy);
+        }
+        let (len, space) = (
+            intact.batches.len() as u64,
+            damage.bytes.end - damage.bytes.start,
+        );
+        let is_complete = intact.next_offset == damage.offsets.end;
+        let is_exact = is_complete && len == space;
+        state.check_replacement(damage, intact, is_exact || state.may_have_gaps())?;
+        let leaves_rest = !is_complete && len + HEADER_BYTES as u64 <= space;
+        if !is_exact && !leaves_rest {
+            return Ok(None);
+        }
+        let path = &state.segments[state.segment_of(damage.segment).unwrap_or(0)].path;
+        let file = self.shared.env.disk.open(path, OpenMode::ReadWrite);
+        let file = file.map_err(|e| FileError::new("open", path, e))?;
+        match file.write_at(std::slice::from_ref(&intact.batches), damage.bytes.start) {
+            Ok(()) => {}
+            Err(e) if chronik_io::is_device_error(&e) => return Ok(None),
+            Err(e) => return Err(FileError::new("write", path, e).into()),
+        }
+        state.rewrites += 1;
+        Ok(Some(file))
+    }
+}
+
+impl State {
+    /// Whether the bytes of a range are still where they were found.
+    pub(in crate::log) fn check_unchanged(&self, damage: &Damage) -> Result<(), LogError> {
+        self.check_change()?;
+        match self.generations() == damage.generations {
+            true => Ok(()),
+            false => Err(LogError::Busy),
+        }
+    }
+
+    fn check_replacement(
+        &self,
+        damage: &Damage,
+        intact: &LogRead,
+        allows_gaps: bool,
+    ) -> Result<(), LogError> {
+        let (mut next, mut len) = (damage.after, 0);
+        let mut is_valid = true;
+        let epoch_min = self.epochs.epoch_at(Offset::new(next.get() - 1));
+        let epoch_max = self.epochs.epoch_at(damage.offsets.end);
+        for (at, header) in headers(&intact.batches) {
+            is_valid &= header.base_offset >= next
+                && (allows_gaps || header.base_offset <= next.max(damage.offsets.start))
+                && header.checksum_fits(&intact.batches[at..at + header.size])
+                && Some(header.leader_epoch) >= epoch_min
+                && epoch_max.is_none_or(|max| header.leader_epoch <= max);
+            (next, len) = (header.next_offset(), at + header.size);
+        }
+        let upto = intact.next_offset;
+        is_valid &= len == intact.batches.len()
+            && damage.offsets.start < upto
+            && upto <= damage.offsets.end
+            && (next == upto || (allows_gaps && next < upto && upto == damage.offsets.end));
+        let what = "the other replica's batches do not match the corrupt range";
+        match is_valid {
+            true => Ok(()),
+            false => Err(LogError::Corrupt(what.to_owned())),
+        }
+    }
+}

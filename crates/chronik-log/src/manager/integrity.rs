@@ -1,0 +1,123 @@
+//! Which logs have corrupt ranges, and which segments are to be scrubbed ahead of their turn.
+//!
+//! Absent: the tasks that scrub and repair, which the server runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_types::{Instant, Offset};
+use tokio::sync::Notify;
+
+use super::LogManager;
+use crate::journal::record::LogId;
+use crate::log::PartitionLog;
+
+/// Shared by all logs of a data directory.
+#[derive(Debug, Default)]
+pub(crate) struct Integrity {
+    damaged: Mutex<BTreeSet<LogId>>,
+    damage_found: Notify,
+    /// Segments by their log and base offset.
+    requests: Mutex<BTreeSet<(LogId, Offset)>>,
+    scrub_requested: Notify,
+    pub(crate) scrubbed_bytes: AtomicU64,
+    pub(crate) indexes_rebuilt: AtomicU64,
+    pub(crate) ranges_repaired: AtomicU64,
+    ranges_found: AtomicU64,
+    scrub_passes: AtomicU64,
+}
+
+/// Counters of scrub and repair since the start, and what is corrupt now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct IntegrityStats {
+    /// Bytes of segments that the scrub has verified.
+    pub scrubbed_bytes: u64,
+    /// Passes of the scrub over all logs.
+    pub scrub_passes: u64,
+    /// Segments whose indexes were rebuilt.
+    pub indexes_rebuilt: u64,
+    /// Corrupt ranges found.
+    pub ranges_found: u64,
+    /// Corrupt ranges repaired.
+    pub ranges_repaired: u64,
+    /// Corrupt ranges that are not repaired.
+    pub ranges_corrupt: usize,
+    /// When the oldest of those was found.
+    pub corrupt_since: Option<Instant>,
+}
+
+impl Integrity {
+    /// The log has a new corrupt range.
+    pub(crate) fn add_damaged(&self, log: LogId) {
+        self.damaged.lock().insert(log);
+        self.ranges_found.fetch_add(1, Ordering::Relaxed);
+        self.damage_found.notify_one();
+    }
+
+    pub(crate) fn remove_damaged(&self, log: LogId) {
+        self.damaged.lock().remove(&log);
+    }
+
+    pub(crate) fn request_scrub(&self, log: LogId, base: Offset) {
+        if self.requests.lock().insert((log, base)) {
+            self.scrub_requested.notify_one();
+        }
+    }
+}
+
+impl LogManager {
+    /// The logs that have [findings](PartitionLog::findings).
+    #[must_use]
+    pub fn damaged_logs(&self) -> Vec<Arc<PartitionLog>> {
+        let logs = self.logs.lock();
+        let mut damaged = self.shared.integrity.damaged.lock();
+        damaged.retain(|id| logs.by_id.contains_key(id));
+        let found = damaged.iter().filter_map(|id| logs.by_id.get(id));
+        found.cloned().collect()
+    }
+
+    /// Returns when a corrupt range was found since the last call. For one caller.
+    pub async fn damage_found(&self) {
+        self.shared.integrity.damage_found.notified().await;
+    }
+
+    /// Takes a segment that is suspected of damage: its log and base offset.
+    #[must_use]
+    pub fn take_scrub_request(&self) -> Option<(Arc<PartitionLog>, Offset)> {
+        loop {
+            let (id, base) = self.shared.integrity.requests.lock().pop_first()?;
+            if let Some(log) = self.get(id.topic_id, id.partition) {
+                return Some((log, base));
+            }
+        }
+    }
+
+    /// Returns when a scrub was requested since the last call. For one caller.
+    pub async fn scrub_requested(&self) {
+        self.shared.integrity.scrub_requested.notified().await;
+    }
+
+    /// Counts a completed pass of the scrub.
+    pub fn note_scrub_pass(&self) {
+        let passes = &self.shared.integrity.scrub_passes;
+        passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// See [`IntegrityStats`].
+    #[must_use]
+    pub fn integrity_stats(&self) -> IntegrityStats {
+        let (logs, integrity) = (self.damaged_logs(), &self.shared.integrity);
+        let findings: Vec<_> = logs.iter().flat_map(|log| log.findings()).collect();
+        IntegrityStats {
+            scrubbed_bytes: integrity.scrubbed_bytes.load(Ordering::Relaxed),
+            scrub_passes: integrity.scrub_passes.load(Ordering::Relaxed),
+            indexes_rebuilt: integrity.indexes_rebuilt.load(Ordering::Relaxed),
+            ranges_found: integrity.ranges_found.load(Ordering::Relaxed),
+            ranges_repaired: integrity.ranges_repaired.load(Ordering::Relaxed),
+            ranges_corrupt: findings.len(),
+            corrupt_since: findings.iter().map(|finding| finding.since).min(),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Corrupt segments: every changed byte is found, never read, and repaired from another replica.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_log::{LogConfig, LogError, LogManager, PartitionLog};
+use chronik_types::{Durability, LeaderEpoch, Offset};
+
+use crate::compact::{Records, by_hand, compacted, fill, is_compaction_of, records_of};
+use crate::support::*;
+
+const BATCHES: usize = 12;
+
+struct Replica {
+    world: SimWorld,
+    manager: LogManager,
+    log: Arc<PartitionLog>,
+}
+
+impl Replica {
+    async fn new(config: LogConfig, write: impl FnOnce(&Arc<PartitionLog>)) -> Self {
+        let world = SimWorld::new();
+        let (manager, _) = world.open_with(by_hand()).await;
+        let log = manager.create(key("orders", 0), Durability::QuorumFsync, config);
+        let log = log.unwrap();
+        write(&log);
+        manager.checkpoint().await.unwrap();
+        Self {
+            world,
+            manager,
+            log,
+        }
+    }
+
+    /// Two segments of six batches with two records each, in two epochs.
+    async fn plain() -> Self {
+        let config = LogConfig {
+            segment_bytes: 6 * batch_bytes() as u64,
+            index_interval_bytes: 100,
+            ..LogConfig::default()
+        };
+        Self::new(config, |log| {
+            for epoch in [0, 2] {
+                log.start_epoch(LeaderEpoch::new(epoch));
+                for n in 0..6 {
+                    write(log, 2, &[n; 3]);
+                }
+            }
+        })
+        .await
+    }
+
+    async fn restart(self) -> Self {
+        let config = self.log.config();
+        self.manager.close().await.unwrap();
+        let (manager, _) = self.world.open_with(by_hand()).await;
+        let log = manager.all().remove(0);
+        log.set_config(config);
+        Self {
+            manager,
+            log,
+            ..self
+        }
+    }
+
+    /// Compacts the log, and returns up to where.
+    async fn clean(&self) -> Offset {
+        let key = self.log.key();
+        let run = self.manager.clean(key.topic_id, key.partition).await;
+        run.unwrap().unwrap().upto
+    }
+
+    fn damage(&self, segment: i64, change: impl FnOnce(&mut Vec<u8>)) {
+        assert!(self.world.disk.damage(&segment_path(segment), change));
+    }
+
+    /// Repairs all findings, in pieces of one batch.
+    async fn repair_from(&self, other: &Self) {
+        while let Some(finding) = self.log.findings().pop() {
+            let damage = self.log.locate_damage(finding.from).unwrap().unwrap();
+            let (from, upto) = (damage.offsets.start, damage.offsets.end);
+            let mut intact = other.log.read_verified(from, 1, upto).unwrap();
+            if intact.batches.is_empty() {
+                intact.next_offset = upto;
+            }
+            match self.log.repair(damage, intact).await {
+                Err(LogError::Busy) => tokio::time::sleep(Duration::from_secs(1)).await,
+                repaired => repaired.unwrap(),
+            }
+        }
+    }
+}
+
+fn batch_bytes() -> usize {
+    batch(2, &[0; 3], 0, None).len()
+}
+
+fn segment_path(base: i64) -> PathBuf {
+    Path::new(DIR).join(format!("orders-0/{base:020}.log"))
+}
+
+pub(crate) fn scrub(log: &Arc<PartitionLog>) {
+    for segment in log.segments() {
+        if let Some(mut scrub) = log.scrub(segment.base_offset).unwrap() {
+            while scrub.step().unwrap().is_some() {}
+        }
+    }
+}
+
+/// Each batch as a verified read returns it.
+fn each_batch(log: &PartitionLog) -> Vec<Option<Bytes>> {
+    let end = log.offsets().log_end;
+    let read = |from| log.read_verified(Offset::new(from), 1, end).ok();
+    let reads = (0..end.get()).step_by(2).map(read);
+    reads.map(|read| read.map(|read| read.batches)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_changed_byte_costs_one_batch_until_it_is_repaired() {
+    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
+    let (expected, size) = (each_batch(&intact.log), batch_bytes());
+    // The first and last batch of each segment, and batches with and without an index entry.
+    for batch in [0, 2, 3, 5, 6, BATCHES - 1] {
+        for (byte, mask) in (0..size).flat_map(|byte| [(byte, 0x02), (byte, 0xff)]) {
+            let what = format!("batch {batch}, byte {byte}, mask {mask}");
+            let segment = if batch < 6 { 0 } else { 12 };
+            damaged.damage(segment, |bytes| bytes[batch % 6 * size + byte] ^= mask);
+            scrub(&damaged.log);
+            assert_eq!(damaged.log.findings().len(), 1, "{what}");
+            let mut others = expected.clone();
+            others[batch] = None;
+            assert_eq!(each_batch(&damaged.log), others, "{what}");
+            damaged.repair_from(&intact).await;
+            assert_eq!(each_batch(&damaged.log), expected, "{what}");
+        }
+    }
+    assert_eq!(damaged.manager.integrity_stats().indexes_rebuilt, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_segment_that_was_zeroed_or_cut_short_is_repaired() {
+    let intact = Replica::plain().await;
+    let changes: [fn(&mut Vec<u8>); 4] = [
+        |bytes| bytes[100..400].fill(0),
+        |bytes| bytes.truncate(200),
+        |bytes| bytes.truncate(2 * batch_bytes()),
+        Vec::clear,
+    ];
+    for change in changes {
+        let damaged = Replica::plain().await.restart().await;
+        damaged.damage(0, change);
+        let damaged = damaged.restart().await;
+        scrub(&damaged.log);
+        damaged.repair_from(&intact).await;
+        assert_eq!(
+            read_all(&damaged.restart().await.log),
+            read_all(&intact.log)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_that_were_compacted_differently_repair_each_other() {
+    for (is_damaged_compacted, is_in_last_segment) in [(true, false), (false, false), (false, true)]
+    {
+        let mut written = Records::new();
+        let dirty = Replica::new(compacted(), |log| fill(log, 60, &mut written)).await;
+        let cleaned = Replica::new(compacted(), |log| fill(log, 60, &mut written)).await;
+        let last = dirty.log.segments().pop().unwrap().base_offset.get();
+        if is_in_last_segment {
+            fill(&cleaned.log, 60, &mut written);
+            cleaned.manager.checkpoint().await.unwrap();
+        }
+        cleaned.clean().await;
+        let (damaged, other) = match is_damaged_compacted {
+            true => (cleaned, dirty),
+            false => (dirty, cleaned),
+        };
+        let mut segments = damaged.log.segments().into_iter();
+        let first = segments.find(|segment| segment.bytes > 0).unwrap();
+        let segment = if is_in_last_segment {
+            last
+        } else {
+            first.base_offset.get()
+        };
+        damaged.damage(segment, |bytes| bytes[30] ^= 1);
+        scrub(&damaged.log);
+        let end = damaged.log.offsets().log_end;
+        damaged.repair_from(&other).await;
+        scrub(&damaged.log);
+        let stats = damaged.manager.integrity_stats();
+        assert_eq!((stats.ranges_repaired, stats.indexes_rebuilt), (1, 0));
+
+        let damaged = damaged.restart().await;
+        scrub(&damaged.log);
+        assert_eq!(damaged.log.findings(), []);
+        let mut records = Records::new();
+        let mut from = Offset::ZERO;
+        while from < end {
+            let read = damaged.log.read_verified(from, 1 << 20, end).unwrap();
+            if read.batches.is_empty() {
+                break;
+            }
+            records.extend(records_of(&read.batches));
+            from = read.next_offset;
+        }
+        // The records that superseded those of the range follow by replication.
+        records.extend(
+            written
+                .range(end.get()..)
+                .map(|(at, record)| (*at, record.clone())),
+        );
+        assert!(is_compaction_of(&records, &written));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_of_another_epoch_or_range_are_refused() {
+    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
+    damaged.damage(0, |bytes| bytes[70] ^= 1);
+    let damage = damaged.log.locate_damage(Offset::ZERO).unwrap().unwrap();
+    let right = intact.log.read_verified(Offset::ZERO, 1, Offset::new(2));
+    for (base, epoch) in [(0, 1), (2, 0)] {
+        let mut wrong = right.as_ref().unwrap().clone();
+        wrong.batches = placed(wrong.batches[..].into(), base, epoch);
+        let refused = damaged.log.repair(damage.clone(), wrong).await;
+        assert!(matches!(refused, Err(LogError::Corrupt(_))), "{refused:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncation_behind_a_corrupt_header_waits_for_the_repair() {
+    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
+    damaged.damage(12, |bytes| bytes[16] = 9);
+    assert!(damaged.log.truncate(Offset::new(16)).await.is_err());
+    damaged.repair_from(&intact).await;
+    for replica in [&damaged, &intact] {
+        replica.log.truncate(Offset::new(16)).await.unwrap();
+    }
+    assert_eq!(read_all(&damaged.log), read_all(&intact.log));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_digit_in_the_cleaner_offset_restarts_compaction() {
+    let replica = Replica::new(compacted(), |log| fill(log, 60, &mut Records::new())).await;
+    let upto = replica.clean().await;
+    let replica = replica.restart().await;
+    assert_eq!(replica.log.compaction().cleaned_offset, upto);
+    let file = Path::new(DIR).join("orders-0/cleaner-offset");
+    assert!(replica.world.disk.damage(&file, |bytes| bytes[4] ^= 1));
+    let cleaned = replica.restart().await.log.compaction().cleaned_offset;
+    assert_eq!(cleaned, Offset::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_epoch_at_the_start_or_end_of_an_epoch_does_not_outlive_a_restart() {
+    let intact = Replica::plain().await;
+    for (segment, batch) in [(0, 0), (0, 5), (12, 0), (12, 5)] {
+        let damaged = Replica::plain().await.restart().await;
+        damaged.damage(segment, |bytes| bytes[batch * batch_bytes() + 14] ^= 1);
+        let damaged = damaged.restart().await;
+        damaged.log.reject_later_epoch(LeaderEpoch::new(3)).unwrap();
+        assert_eq!(damaged.log.latest_epoch(), Some(LeaderEpoch::new(2)));
+        scrub(&damaged.log);
+        damaged.repair_from(&intact).await;
+        assert_eq!(read_all(&damaged.log), read_all(&intact.log));
+        assert_eq!(damaged.log.epochs(), intact.log.epochs());
+    }
+}

@@ -1,0 +1,163 @@
+//! The peer message by which a replica fetches a range of a partition from any other replica, to
+//! repair a corrupt segment. Sent only at feature level 2.
+//!
+//! ```text
+//! request:  topic uuid, partition i32, from i64, upto i64, witness option (offset i64, epoch i32)
+//! response: next offset option i64, batches
+//! ```
+//!
+//! The response has all that the replica holds from `from` up to the next offset; without one, the
+//! replica cannot supply the start of the range. Keeps I2: two logs that have the same leader epoch at
+//! an offset have the same history up to there, and only such a log responds with batches.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_io::task;
+use chronik_log::{LogRead, ReadError};
+use chronik_protocol::BatchIter;
+use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
+use crate::replica::replication::TopicIdPartition;
+
+/// Bytes of a response, but for its first batch. Small, because heartbeats share the connection.
+const RESPONSE_BYTES: usize = 256 << 10;
+
+/// See the module's documentation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RangeFetch {
+    pub(crate) partition: TopicIdPartition,
+    pub(crate) offsets: Range<Offset>,
+    /// The range's last offset or a later one, with its leader epoch in the requester's log. Without it,
+    /// only committed records are returned.
+    pub(crate) witness: Option<(Offset, LeaderEpoch)>,
+}
+
+impl RangeFetch {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut w = Writer::default();
+        w.uuid(self.partition.0.get());
+        w.i32(self.partition.1.get());
+        w.i64(self.offsets.start.get());
+        w.i64(self.offsets.end.get());
+        w.option(self.witness, |w, (offset, epoch)| {
+            w.i64(offset.get());
+            w.i32(epoch.get());
+        });
+        w.bytes.into()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let request = Self {
+            partition: (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?)),
+            offsets: Offset::new(r.i64()?)..Offset::new(r.i64()?),
+            witness: r.option(|r| Ok((Offset::new(r.i64()?), LeaderEpoch::new(r.i32()?))))?,
+        };
+        r.end()?;
+        match request.offsets.start >= Offset::ZERO && !request.offsets.is_empty() {
+            true => Ok(request),
+            false => Err(DecodeError::Invalid { what: "range" }),
+        }
+    }
+
+    /// The start of the range as this node has it. May wait for the disk.
+    fn read(&self, partition: &Partition) -> Result<Option<LogRead>, ReadError> {
+        let (log, Range { start, end }) = (&partition.log, self.offsets.clone());
+        let has_same_history = || match self.witness {
+            Some((offset, epoch)) => {
+                offset < log.offsets().log_end && log.epoch_at(offset) == Some(epoch)
+            }
+            None => partition.high_watermark() >= end,
+        };
+        let log_end = log.offsets().log_end;
+        if log_end < end || !has_same_history() {
+            return Ok(None);
+        }
+        match log.read_verified(start, RESPONSE_BYTES, log_end) {
+            // Checked again, because a truncation may have come between.
+            Ok(read) => Ok(prefix_below(&read, end).filter(|_| has_same_history())),
+            Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => Ok(None),
+            Err(error @ (ReadError::File(_) | ReadError::Closed)) => Err(error),
+        }
+    }
+}
+
+/// The batches below `end`; `None` if a batch lies across it.
+fn prefix_below(read: &LogRead, end: Offset) -> Option<LogRead> {
+    let mut batches = BatchIter::new(&read.batches).map_while(Result::ok);
+    let (len, next_offset) = match batches.find(|(_, header)| header.next_offset() > end.get()) {
+        Some((_, header)) if header.base_offset < end.get() => return None,
+        Some((at, _)) => (at, end),
+        None if read.batches.is_empty() => (0, end),
+        None => (read.batches.len(), read.next_offset),
+    };
+    Some(LogRead {
+        batches: read.batches.slice(..len),
+        next_offset,
+    })
+}
+
+/// Serves a request of another node.
+pub(crate) async fn respond(replicas: &Arc<ReplicaManager>, body: &[u8]) -> Result<Bytes, String> {
+    let request = RangeFetch::decode(body).map_err(|error| error.to_string())?;
+    let partition = replicas.get(request.partition.0, request.partition.1);
+    let partition = partition.map_err(|_| "this node has no such replica".to_owned())?;
+    let read = task::blocking(move || request.read(&partition)).await;
+    Ok(encode_response(read.map_err(|error| error.to_string())?))
+}
+
+fn encode_response(read: Option<LogRead>) -> Bytes {
+    let mut w = Writer::default();
+    w.option(read, |w, read| {
+        w.i64(read.next_offset.get());
+        w.bytes.extend_from_slice(&read.batches);
+    });
+    w.bytes.into()
+}
+
+pub(crate) fn decode_response(bytes: &Bytes) -> Result<Option<LogRead>, DecodeError> {
+    let mut r = Reader::new(bytes);
+    let next_offset = r.option(|r| Ok(Offset::new(r.i64()?)))?;
+    let batches = bytes.slice(bytes.len() - r.rest().len()..);
+    Ok(next_offset.map(|next_offset| LogRead {
+        batches,
+        next_offset,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_stored_samples_of_feature_level_2_are_read_and_written_unchanged() {
+        let stored =
+            b"TOPIC-ID-16-BYTE\0\0\0\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0\0\x08\0\0\0\x02";
+        let topic = TopicId::new(Uuid::from_bytes(*b"TOPIC-ID-16-BYTE"));
+        let request = RangeFetch {
+            partition: (topic, PartitionId::new(3)),
+            offsets: Offset::new(7)..Offset::new(9),
+            witness: Some((Offset::new(8), LeaderEpoch::new(2))),
+        };
+        assert_eq!(request.encode(), stored[..]);
+        assert_eq!(RangeFetch::decode(stored).unwrap(), request);
+        assert!(RangeFetch::decode(&stored[1..]).is_err());
+
+        let read = LogRead {
+            batches: Bytes::from_static(b"batches"),
+            next_offset: Offset::new(8),
+        };
+        let stored = Bytes::from_static(b"\x01\0\0\0\0\0\0\0\x08batches");
+        for (stored, response) in [(stored, Some(read)), (Bytes::from_static(b"\0"), None)] {
+            assert_eq!(decode_response(&stored).unwrap(), response);
+            assert_eq!(encode_response(response), stored);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The scrub: one task that verifies all segments and indexes of the node at a limited rate.
+//!
+//! Segments that a read, a compaction or the start suspects come first, also while the periodic scrub
+//! is off. Absent: the checks (`chronik-log`), and repairs (`repair`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::task;
+use chronik_log::{PartitionLog, ReadError};
+use chronik_types::Offset;
+
+use crate::broker::Broker;
+use crate::telemetry::health::Stage;
+
+/// When the first pass begins at the latest, after the node is ready.
+const FIRST_PASS_MAX: Duration = Duration::from_secs(15);
+/// The least rate for a suspected segment, because reads are slow until its index is rebuilt.
+const SUSPECTED_BYTES_PER_SECOND: u64 = 64 << 20;
+/// What opening a segment counts as, so that many small segments keep to the rate too.
+const SEGMENT_COST_BYTES: u64 = 64 << 10;
+
+/// Runs until it is aborted.
+pub(crate) async fn run(node: Arc<Broker>) {
+    // The logs have their topics' settings from then on.
+    node.health.reached(Stage::Ready).await;
+    let (rate, interval) = (
+        node.config.scrub_bytes_per_second,
+        node.config.scrub_interval,
+    );
+    let mut pause = std::pin::pin!(tokio::time::sleep(interval.min(FIRST_PASS_MAX)));
+    loop {
+        tokio::select! {
+            biased;
+            () = node.replicas.logs().scrub_requested() => scrub_suspected(&node).await,
+            () = &mut pause, if rate > 0 => {
+                scrub_all(&node, rate).await;
+                node.replicas.logs().note_scrub_pass();
+                pause.set(tokio::time::sleep(interval));
+            }
+        }
+    }
+}
+
+async fn scrub_all(node: &Broker, rate: u64) {
+    let mut logs = node.replicas.logs().all();
+    // A node that restarts more often than a pass takes must not scrub only its first logs.
+    let first = node.env.rng.below(logs.len().max(1) as u64);
+    logs.rotate_left(usize::try_from(first).unwrap_or(0));
+    for log in logs {
+        for segment in log.segments() {
+            let mut scrub = std::pin::pin!(scrub_segment(&log, segment.base_offset, rate));
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut scrub => break,
+                    () = node.replicas.logs().scrub_requested() => scrub_suspected(node).await,
+                }
+            }
+        }
+    }
+}
+
+async fn scrub_suspected(node: &Broker) {
+    let rate = SUSPECTED_BYTES_PER_SECOND.max(node.config.scrub_bytes_per_second);
+    while let Some((log, base)) = node.replicas.logs().take_scrub_request() {
+        scrub_segment(&log, base, rate).await;
+    }
+}
+
+async fn scrub_segment(log: &Arc<PartitionLog>, base: Offset, rate: u64) {
+    match verify(Arc::clone(log), base, rate).await {
+        Ok(()) | Err(ReadError::Closed | ReadError::OutOfRange { .. }) => {}
+        Err(error @ (ReadError::File(_) | ReadError::Corrupt { .. })) => {
+            tracing::warn!(event = "scrub_failed", %error, "cannot scrub a segment; retrying in the next pass");
+        }
+    }
+}
+
+async fn verify(log: Arc<PartitionLog>, base: Offset, rate: u64) -> Result<(), ReadError> {
+    let spend = |bytes: u64| Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
+    tokio::time::sleep(spend(SEGMENT_COST_BYTES)).await;
+    let Some(mut scrub) = task::blocking(move || log.scrub(base)).await? else {
+        return Ok(());
+    };
+    loop {
+        let stepped;
+        (scrub, stepped) = task::blocking(move || {
+            let stepped = scrub.step();
+            (scrub, stepped)
+        })
+        .await;
+        match stepped? {
+            Some(bytes) => tokio::time::sleep(spend(bytes)).await,
+            None => return Ok(()),
+        }
+    }
+}
