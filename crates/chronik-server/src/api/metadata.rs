@@ -197,15 +197,13 @@ fn brokers(
 ) -> Vec<MetadataResponseBroker> {
     let (node, me) = (&context.node, context.node.config.node_id);
     let replication = node.replicas.replication();
-    // Clients give up a broker that is not named, and the cluster takes one that starts in soon, or
-    // never if it lacks a feature level.
-    let starts = node.health.stage() < Stage::Ready && features::suffice(image);
+    let lists_itself = lists_itself(node.health.stage(), features::suffice(image), wants_all);
     node.brokers(image, &context.connection.listener)
         .into_iter()
         .filter(|broker| {
             !broker.is_fenced
                 || (!wants_all && replication.is_recently_fenced(broker.node))
-                || (starts && broker.node == me)
+                || (lists_itself && broker.node == me)
         })
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node.get(),
@@ -214,6 +212,17 @@ fn brokers(
             rack: broker.rack.map(Into::into),
         })
         .collect()
+}
+
+/// Whether this node lists itself although it is fenced. Clients drop a broker that is not listed.
+fn lists_itself(stage: Stage, supports_features: bool, wants_all: bool) -> bool {
+    match stage {
+        // When all nodes stop at once, the others may be gone already. librdkafka would drop its last
+        // working connection and bootstrap again in a loop, in which its consumers can deadlock.
+        Stage::Stopping => !wants_all,
+        // A starting node is unfenced soon, or never if it lacks a feature level.
+        stage => stage < Stage::Ready && supports_features,
+    }
 }
 
 #[cfg(test)]
@@ -227,6 +236,15 @@ mod tests {
             topic_id: Uuid::from_bytes([id; 16]),
             name: name.map(Into::into),
         }
+    }
+
+    #[test]
+    fn a_fenced_node_lists_itself_while_it_starts_or_stops() {
+        let stages = [Stage::CatchingUp, Stage::Ready, Stage::Stopping];
+        let listed = |supports, all| stages.map(|stage| lists_itself(stage, supports, all));
+        assert_eq!(listed(true, false), [true, false, true]);
+        assert_eq!(listed(true, true), [true, false, false]);
+        assert_eq!(listed(false, true), [false; 3]);
     }
 
     #[test]
