@@ -103,6 +103,7 @@ async fn exercise(
         }
         let kind = round.pop().expect("the round was just refilled");
         let fault = kind.draw(&mut rng);
+        system.wait_for_backlog().await?;
         system.sample_commits().await?;
         tokio::time::sleep(Duration::from_millis(rng.random_range(200..1200))).await;
         let injected = Injected::now(system.elapsed(), kind, &fault);

@@ -6,12 +6,16 @@ import base64
 import os
 import sys
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 OUTPUT = threading.Lock()
+
+# A consumer is deadlocked after this many checks, a second apart, without statistics.
+SILENT_CHECKS_MAX = 20
 
 
 def report(*words: object) -> None:
@@ -38,14 +42,16 @@ def on_delivery(record_id: str, error: KafkaError | None, message: Message) -> N
     report("acked", record_id, -1 if offset is None else offset)
 
 
-def start(work: Callable[[], None]) -> None:
+def start(work: Callable[[], None]) -> threading.Thread:
     def run() -> None:
         try:
             work()
         except Exception as error:
             fail(repr(error))
 
-    threading.Thread(target=run, daemon=True).start()
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    return thread
 
 
 def deliver(producer: Producer) -> None:
@@ -53,23 +59,75 @@ def deliver(producer: Producer) -> None:
         producer.poll(1)
 
 
-def consume(config: dict[str, object], member: str, topics: list[str], leaving: threading.Event) -> None:
-    def on_assign(_: Consumer, partitions: list[TopicPartition]) -> None:
-        for partition in partitions:
-            report("assigned", member, partition.topic, partition.partition)
+def refresh_metadata(producer: Producer, topic: str) -> None:
+    """If the producer saw the topic missing, it rejects records until its next metadata refresh."""
+    while True:
+        try:
+            error = producer.list_topics(topic).topics[topic].error
+        except KafkaException as exception:
+            # The next fault may have closed the connection.
+            error = exception.args[0]
+        if error is None:
+            return
+        on_error(error)
+        time.sleep(0.1)
 
-    consumer = Consumer({**config, "auto.offset.reset": "earliest"})
-    consumer.subscribe(topics, on_assign=on_assign)
-    while not leaving.is_set():
-        message = consumer.poll(0.2)
-        if message is None:
-            continue
-        if message.error():
-            on_error(message.error())
-            continue
-        value = base64.b64encode(message.value()).decode()
-        report("read", member, message.topic(), message.partition(), message.offset(), value)
-    consumer.close()
+
+class WatchedConsumer:
+    """A consumer on its own thread, with a watchdog for librdkafka's main thread.
+
+    A consumer of librdkafka 2.16 can deadlock for good when it drops a broker while an OffsetForLeaderEpoch
+    request to that broker is pending: https://github.com/confluentinc/librdkafka/issues/5476. It does so with
+    Apache Kafka too. The main thread emits statistics whatever the brokers do, so their absence distinguishes
+    that deadlock from a consumer that waits for a broker.
+    """
+
+    def __init__(self, config: dict[str, object], member: str) -> None:
+        self.member = member
+        self.silent_checks = 0
+        self.is_abandoned = False
+        watchdog = {"statistics.interval.ms": 1000, "stats_cb": self.on_statistics}
+        self.consumer = Consumer({**config, **watchdog, "auto.offset.reset": "earliest"})
+
+    def run(self, topics: list[str], leaving: threading.Event) -> bool:
+        """Consumes until the member leaves and returns True, or until it deadlocks and returns False."""
+        thread = start(partial(self.consume, topics, leaving))
+        # Counts checks instead of time, so that a pause of the whole process is not taken for a deadlock.
+        while self.silent_checks < SILENT_CHECKS_MAX:
+            self.silent_checks += 1
+            thread.join(1)
+            if not thread.is_alive():
+                return True
+        self.is_abandoned = True
+        return False
+
+    def consume(self, topics: list[str], leaving: threading.Event) -> None:
+        self.consumer.subscribe(topics, on_assign=self.on_assign)
+        while not leaving.is_set():
+            message = self.consumer.poll(0.2)
+            if message is None:
+                continue
+            if message.error():
+                on_error(message.error())
+                continue
+            value = base64.b64encode(message.value()).decode()
+            report("read", self.member, message.topic(), message.partition(), message.offset(), value)
+        self.consumer.close()
+
+    def on_assign(self, _: Consumer, partitions: list[TopicPartition]) -> None:
+        for partition in partitions:
+            report("assigned", self.member, partition.topic, partition.partition)
+
+    def on_statistics(self, _: str) -> None:
+        if self.is_abandoned:
+            fail(f"member {self.member} was replaced as deadlocked, but its main thread is running")
+        self.silent_checks = 0
+
+
+def run_member(config: dict[str, object], member: str, topics: list[str], leaving: threading.Event) -> None:
+    """Replaces a deadlocked consumer, which cannot be closed, as a restart of the application would."""
+    while not leaving.is_set() and not WatchedConsumer(config, member).run(topics, leaving):
+        report("deadlocked", member)
     report("left", member)
 
 
@@ -85,12 +143,11 @@ def main(bootstrap: str) -> None:
                 producer.produce(topic, base64.b64decode(value), partition=int(partition), on_delivery=callback)
             case ["join", member, group, *topics]:
                 leaving[member] = threading.Event()
-                start(partial(consume, {**config, "group.id": group}, member, topics, leaving[member]))
+                start(partial(run_member, {**config, "group.id": group}, member, topics, leaving[member]))
             case ["leave", member]:
                 leaving.pop(member).set()
             case ["recreated", topic]:
-                # If the producer saw the topic missing, it rejects records until its next metadata refresh.
-                producer.list_topics(topic)
+                refresh_metadata(producer, topic)
             case _:
                 fail(f"unknown command {line}")
 

@@ -13,6 +13,7 @@
 //! | `assigned MEMBER TOPIC PARTITION` | the consumer will start at the committed offset |
 //! | `read MEMBER TOPIC PARTITION OFFSET VALUE` | the consumer received a record |
 //! | `left MEMBER` | the consumer is closed |
+//! | `deadlocked MEMBER` | librdkafka stopped on its own locks; a new consumer takes over |
 //! | `fatal TEXT` | a record was not delivered, or a client cannot continue |
 
 use std::fmt;
@@ -200,6 +201,7 @@ fn parse(line: &str) -> Option<Event<'_>> {
         ["left", member] => Event::Left {
             member: member.parse().ok()?,
         },
+        ["deadlocked", _] => Event::Deadlocked,
         _ => Event::Fatal(line.strip_prefix("fatal ")?),
     })
 }

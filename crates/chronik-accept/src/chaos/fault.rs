@@ -10,7 +10,7 @@ use chronik_client::{ConfigChange, ConfigTarget, Connection, IfMissing};
 use chronik_protocol::generated::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use chronik_types::{Offset, PartitionId};
+use chronik_types::{ErrorCode, Offset, PartitionId};
 use rand::Rng;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
@@ -195,14 +195,43 @@ async fn reassign(
         }],
         ..Default::default()
     };
-    let connection = Connection::connect(system.nodes.addresses.kafka_of(order[0])).await?;
-    let response = connection.call(&request, 0).await?;
+    let is_accepted =
+        async |system: &System| submit(system.nodes.addresses.kafka_of(order[0]), &request).await;
+    system
+        .wait_for("a controller to accept the reassignment", is_accepted)
+        .await?;
     system.kill(killed)?;
     system.start_nodes(killed)?;
-    let what = format!("the replicas {target:?} for {topic}-{partition}, after {response:?}");
+    let what = format!("the replicas {target:?} for {topic}-{partition}");
     let is_complete =
         async |system: &System| Ok(replicas(system, topic, partition).await? == target);
     system.wait_for(&what, is_complete).await
+}
+
+/// Returns false if the request must be repeated: on a busy machine the controller may have changed.
+async fn submit(
+    address: &str,
+    request: &AlterPartitionReassignmentsRequest,
+) -> Result<bool, Failure> {
+    let call = async { Connection::connect(address).await?.call(request, 0).await };
+    let response = match call.await {
+        Err(error) if error.is_retriable() => return Ok(false),
+        response => response?,
+    };
+    let mut partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    let code = partitions
+        .next()
+        .map_or(response.error_code, |first| first.error_code);
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::None) => Ok(true),
+        Some(ErrorCode::NotController | ErrorCode::RequestTimedOut) => Ok(false),
+        _ => Err(Failure::new(format!(
+            "the reassignment failed: {response:?}"
+        ))),
+    }
 }
 
 async fn replicas(system: &System, topic: &str, partition: i32) -> Result<Vec<i32>, Failure> {
@@ -218,8 +247,7 @@ async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     system.read_back(RECREATED).await?;
     system.leave(RECREATED_MEMBER).await?;
     system.kill(down)?;
-    system.admin.delete_topic(RECREATED).await?;
-    system.wait_for_topic(RECREATED, false).await?;
+    system.delete_topic(RECREATED).await?;
     system.create_topic(RECREATED).await?;
     system.start_nodes(down)?;
     for library in Library::ALL {

@@ -53,6 +53,7 @@ pub(super) enum Event<'a> {
     Left {
         member: u32,
     },
+    Deadlocked,
     Fatal(&'a str),
 }
 
@@ -74,6 +75,8 @@ pub(super) struct Work {
     pub(super) read: BTreeMap<u32, u64>,
     /// Members that have left and not joined again.
     pub(super) left: BTreeSet<u32>,
+    /// Consumers that were replaced. Their groups must still receive every record.
+    pub(super) deadlocks: u64,
 }
 
 /// The state of a run's clients.
@@ -100,6 +103,9 @@ struct Topic {
     positions: BTreeMap<(u32, i32), u64>,
     /// By library and partition, an offset that its group is known to have committed.
     commits: BTreeMap<(Library, i32), u64>,
+    /// By member process and partition, the known commit at the time of the assignment. A later
+    /// commit may be the member's own, for records that it has yet to report.
+    resume_floors: BTreeMap<(u32, i32), u64>,
 }
 
 /// An outstanding record.
@@ -165,12 +171,9 @@ impl Ledger {
                 member,
                 topic,
                 partition,
-            } => {
-                let key = (process(library, member), partition);
-                self.topic(topic).map(|topic| {
-                    topic.positions.remove(&key);
-                })
-            }
+            } => self
+                .topic(topic)
+                .map(|topic| topic.record_assignment(library, member, partition)),
             Event::Read {
                 member,
                 topic,
@@ -185,6 +188,10 @@ impl Ledger {
                 }),
             Event::Left { member } => {
                 self.work[library as usize].left.insert(member);
+                Ok(())
+            }
+            Event::Deadlocked => {
+                self.work[library as usize].deadlocks += 1;
                 Ok(())
             }
             Event::Fatal(text) => Err(format!("fatal error: {text}")),
@@ -245,6 +252,13 @@ impl Ledger {
     /// Whether no record of the topic is outstanding.
     pub(super) fn is_drained(&self, topic: &str) -> bool {
         self.outstanding.values().all(|sent| sent.topic != topic)
+    }
+
+    /// How long ago the oldest outstanding record was sent; zero if there is none.
+    pub(super) fn backlog_age(&self) -> Duration {
+        let now = self.started.elapsed();
+        let oldest = self.outstanding.values().map(|sent| sent.invoked_ns).min();
+        now.saturating_sub(oldest.map_or(now, Duration::from_nanos))
     }
 
     pub(super) fn log_start(&self, topic: &str, partition: i32) -> u64 {
@@ -346,6 +360,7 @@ impl Topic {
             log_starts: BTreeMap::new(),
             positions: BTreeMap::new(),
             commits: BTreeMap::new(),
+            resume_floors: BTreeMap::new(),
         }
     }
 
@@ -364,6 +379,13 @@ impl Topic {
         recorder.ended(process(sent.library, 0), sent.invoked_ns, outcome, produce);
     }
 
+    fn record_assignment(&mut self, library: Library, member: u32, partition: i32) {
+        let key = (process(library, member), partition);
+        self.positions.remove(&key);
+        let commit = self.commits.get(&(library, partition));
+        self.resume_floors.insert(key, commit.copied().unwrap_or(0));
+    }
+
     fn record_read(
         &mut self,
         library: Library,
@@ -374,8 +396,8 @@ impl Topic {
         let (process, offset) = (process(library, member), read.offset);
         let at = self.workload.at(PartitionId::new(partition));
         let position = self.positions.insert((process, partition), offset + 1);
-        let commit = self.commits.get(&(library, partition));
-        let result = match commit.filter(|commit| position.is_none() && offset < **commit) {
+        let commit = self.resume_floors.remove(&(process, partition));
+        let result = match commit.filter(|commit| offset < *commit) {
             Some(commit) => Err(format!(
                 "member {member} resumed {at} at offset {offset}, but its group had committed {commit}"
             )),

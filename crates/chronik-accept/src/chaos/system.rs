@@ -36,6 +36,9 @@ const FINAL_READER: u32 = 1;
 
 /// A rebalance can wait for a session of 45 s, the clients' default, and the next fault can repeat that.
 const PATIENCE: Duration = Duration::from_secs(150);
+/// No fault begins while a record has been outstanding for longer. Each failover restarts the session
+/// of a dead member, so an unbroken series of faults could use up `PATIENCE` in a correct cluster.
+const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// All settings of the nodes that are not defaults.
@@ -188,7 +191,7 @@ impl System {
     }
 
     /// Waits until the metadata of every running node has the topic, or lacks it.
-    pub(super) async fn wait_for_topic(&mut self, name: &str, exists: bool) -> Result<(), Failure> {
+    async fn wait_for_topic(&mut self, name: &str, exists: bool) -> Result<(), Failure> {
         let first = (name.to_owned(), 0);
         let all_agree = async |system: &Self| {
             for (id, _) in system.nodes.running() {
@@ -231,6 +234,23 @@ impl System {
             self.wait_for_ledger(&what, all_read).await?;
         }
         Ok(())
+    }
+
+    /// Waits until the clients have recovered from all but the most recent faults.
+    pub(super) async fn wait_for_backlog(&mut self) -> Result<(), Failure> {
+        let is_recent = |ledger: &Ledger| ledger.backlog_age() < BACKLOG_AGE_MAX;
+        self.wait_for_ledger("the clients to catch up", is_recent)
+            .await
+    }
+
+    /// Deletes a topic and waits until every running node has applied that.
+    pub(super) async fn delete_topic(&mut self, name: &str) -> Result<(), Failure> {
+        let unknown = Some(ErrorCode::UnknownTopicOrPartition);
+        match self.admin.delete_topic(name).await {
+            // A retry does not find the topic that the first attempt deleted.
+            Err(error) if error.code() != unknown => Err(error.into()),
+            _ => self.wait_for_topic(name, false).await,
+        }
     }
 
     /// Waits for a new acknowledgement of every producer in each topic, holds the topics, and waits

@@ -104,6 +104,26 @@ fn a_member_that_goes_back_without_an_assignment_or_below_its_commit_is_reported
 }
 
 #[test]
+fn a_commit_that_overtakes_the_report_of_its_records_is_accepted() {
+    let (mut ledger, records) = written();
+    assign(&mut ledger);
+    ledger.committed(Library::Java, STEADY, 0, 3);
+    read_all(&mut ledger, &Library::ALL, &records);
+    assert_eq!(anomalies(ledger), [""; 0]);
+}
+
+#[test]
+fn a_deadlocked_consumer_is_counted_and_its_group_must_still_receive_every_record() {
+    let (mut ledger, records) = written();
+    read_all(&mut ledger, &Library::ALL[1..], &records);
+    ledger.handle(Library::Librdkafka, Event::Deadlocked);
+    assert_eq!(ledger.work(Library::Librdkafka).deadlocks, 1);
+    assert!(ledger.check_progress(Duration::from_secs(3600)).is_ok());
+    assert!(ledger.backlog_age() > Duration::ZERO);
+    assert_first(ledger, "but the librdkafka group did not receive it");
+}
+
+#[test]
 fn a_record_of_a_deleted_topic_in_its_successor_is_reported() {
     let (mut ledger, records) = written();
     read_all(&mut ledger, &Library::ALL, &records);
