@@ -23,9 +23,10 @@ pub(super) struct Stage {
     pub(super) run: fn(&Run) -> Result<(), String>,
 }
 
-/// Downloads overlap the build. The process tests run alone: they use session timeouts of two
-/// seconds, which a sync behind a compiler's writes can exceed. Then the client suites run, and the
-/// stages that only compute fill the gaps at low priority. Timed runs come last, on a quiet machine.
+/// Downloads overlap the builds. No compiler runs beside the process tests: they use session timeouts
+/// of two seconds, which a sync behind a compiler's writes can exceed. The simulation writes nothing,
+/// and takes the CPU time that they leave. Then the client suites run, and clippy and rustdoc fill
+/// the gaps at low priority. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -84,9 +85,17 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| run.cargo(build_tested()),
     },
     Stage {
+        name: "simbuild",
+        about: "the simulator and its tests compile",
+        after: &[],
+        is_long: false,
+        minutes_max: 25,
+        run: |run| sim(run, "--no-run"),
+    },
+    Stage {
         name: "test",
         about: "unit, property, vector and process tests",
-        after: &["setup", "build"],
+        after: &["setup", "build", "simbuild"],
         is_long: false,
         minutes_max: 25,
         run: test,
@@ -117,19 +126,19 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "chaos",
-        about: "third-party clients under faults: 30 minutes; with --only alone, a minute",
+        about: "third-party clients under faults: a minute; with --full, 30 minutes",
         after: &["setup", "build", "test", "cluster", "clients"],
-        is_long: true,
+        is_long: false,
         minutes_max: 45,
         run: chaos,
     },
     Stage {
         name: "sim",
         about: "simulation tests",
-        after: &["build", "test"],
+        after: &["build", "simbuild"],
         is_long: false,
         minutes_max: 25,
-        run: sim,
+        run: |run| sim(run, "--no-fail-fast"),
     },
     Stage {
         name: "clippy",
@@ -231,11 +240,8 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     command
 }
 
-fn sim(run: &Run) -> Result<(), String> {
-    run.cargo(beside_tests(
-        "test",
-        &["--no-fail-fast", "-p", "chronik-sim"],
-    ))
+fn sim(run: &Run, mode: &str) -> Result<(), String> {
+    run.cargo(beside_tests("test", &[mode, "-p", "chronik-sim"]))
 }
 
 fn clippy(run: &Run) -> Result<(), String> {
