@@ -1,4 +1,4 @@
-"""librdkafka in the chaos run: an idempotent producer and group members, otherwise with default settings.
+"""librdkafka in the chaos run: idempotent producers and group members, otherwise with default settings.
 
 The commands and events are described in crates/chronik-accept/src/chaos/client.rs.
 """
@@ -6,11 +6,10 @@ import base64
 import os
 import sys
 import threading
-import time
 from collections.abc import Callable
 from functools import partial
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
 OUTPUT = threading.Lock()
 
@@ -54,23 +53,20 @@ def start(work: Callable[[], None]) -> threading.Thread:
     return thread
 
 
-def deliver(producer: Producer) -> None:
-    while True:
-        producer.poll(1)
+class PolledProducer:
+    """An idempotent producer, and the thread that serves its callbacks until it is retired."""
 
+    def __init__(self, config: dict[str, object]) -> None:
+        self.producer = Producer({**config, "enable.idempotence": True})
+        self.is_retired = False
+        start(self.deliver)
 
-def refresh_metadata(producer: Producer, topic: str) -> None:
-    """If the producer saw the topic missing, it rejects records until its next metadata refresh."""
-    while True:
-        try:
-            error = producer.list_topics(topic).topics[topic].error
-        except KafkaException as exception:
-            # The next fault may have closed the connection.
-            error = exception.args[0]
-        if error is None:
-            return
-        on_error(error)
-        time.sleep(0.1)
+    def deliver(self) -> None:
+        while not self.is_retired:
+            self.producer.poll(1)
+
+    def send(self, record_id: str, topic: str, partition: int, value: bytes) -> None:
+        self.producer.produce(topic, value, partition=partition, on_delivery=partial(on_delivery, record_id))
 
 
 class WatchedConsumer:
@@ -133,21 +129,24 @@ def run_member(config: dict[str, object], member: str, topics: list[str], leavin
 
 def main(bootstrap: str) -> None:
     config = {"bootstrap.servers": bootstrap, "error_cb": on_error}
-    producer = Producer({**config, "enable.idempotence": True})
-    start(partial(deliver, producer))
+    first_producer = PolledProducer(config)
+    recreated: dict[str, PolledProducer] = {}
     leaving: dict[str, threading.Event] = {}
     for line in sys.stdin:
         match line.split():
             case ["send", record_id, topic, partition, value]:
-                callback = partial(on_delivery, record_id)
-                producer.produce(topic, base64.b64decode(value), partition=int(partition), on_delivery=callback)
+                recreated.get(topic, first_producer).send(record_id, topic, int(partition), base64.b64decode(value))
             case ["join", member, group, *topics]:
                 leaving[member] = threading.Event()
                 start(partial(run_member, {**config, "group.id": group}, member, topics, leaving[member]))
             case ["leave", member]:
                 leaving.pop(member).set()
             case ["recreated", topic]:
-                refresh_metadata(producer, topic)
+                # A producer keeps the deleted topic's leader epochs, and ignores the new topic's leaders as
+                # outdated, with Apache Kafka too. So the topic gets a new producer; nothing is in flight.
+                if topic in recreated:
+                    recreated[topic].is_retired = True
+                recreated[topic] = PolledProducer(config)
             case _:
                 fail(f"unknown command {line}")
 

@@ -2,7 +2,7 @@
 //!
 //! | command, on standard input | meaning |
 //! |---|---|
-//! | `send ID TOPIC PARTITION VALUE` | produce a record with the program's one producer |
+//! | `send ID TOPIC PARTITION VALUE` | produce a record with the topic's producer; all topics start with the same one |
 //! | `join MEMBER GROUP TOPIC...` | start a consumer that subscribes and commits automatically |
 //! | `leave MEMBER` | close that consumer |
 //! | `recreated TOPIC` | do what the library requires of an application after a topic's re-creation |

@@ -55,7 +55,7 @@ pub(super) enum Fault {
         order: [usize; 3],
         killed: Option<usize>,
     },
-    /// The producers keep running. A node may miss the deletion and the creation.
+    /// The client programs keep running. A node may miss the deletion and the creation.
     Recreate { down: Option<usize> },
     /// Deletes this share of each partition; a node may die right afterwards.
     DeleteRecords { percent: i64, killed: Option<usize> },
