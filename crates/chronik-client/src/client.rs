@@ -203,9 +203,9 @@ impl Client {
         Arc::make_mut(&mut self.cache()).topics.remove(topic);
     }
 
-    /// What was told of this topic does not hold. The next look-up asks the cluster, beginning with
-    /// another node: the one that told may have been cut off from the others.
-    pub(crate) fn doubt(&self, topic: &str) {
+    /// Marks a topic's metadata as stale. The next look-up goes to another node, because the last
+    /// one may be cut off from the cluster.
+    pub fn doubt(&self, topic: &str) {
         self.forget(topic);
         self.0.doubts.fetch_add(1, Ordering::Relaxed);
     }

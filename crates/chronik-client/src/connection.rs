@@ -96,7 +96,7 @@ impl Connection {
     }
 
     /// Whether both are handles to the same socket.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 

@@ -138,13 +138,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// A refusal, if the code is one.
-    pub(crate) fn check(
-        api: ApiKey,
-        subject: &str,
-        code: i16,
-        message: Option<&str>,
-    ) -> Result<(), Self> {
+    /// Turns an error code of a response into an error, unless it is NONE.
+    pub fn check(api: ApiKey, subject: &str, code: i16, message: Option<&str>) -> Result<(), Self> {
         match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Ok(()),
             code => Err(Self::Refused {

@@ -8,12 +8,14 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_client::{Client, ConnectionOptions};
 use chronik_types::PartitionId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::session::API_VERSIONS;
 use self::session::Session;
 use crate::Workload;
 
@@ -23,19 +25,59 @@ pub struct Group {
     name: String,
     topic: String,
     partitions: u8,
+    options: GroupOptions,
     /// The highest acknowledged commit of each partition.
     committed: watch::Sender<BTreeMap<u8, i64>>,
+}
+
+/// How the members of a group behave.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupOptions {
+    /// The time between two rounds of commits.
+    pub commit_interval: Duration,
+    /// Whether consumers record their assignments, for the checker's rules on generations.
+    pub records_assignments: bool,
 }
 
 impl Group {
     /// A group without members.
     pub fn new(name: &str, topic: &str, partitions: u8) -> Arc<Self> {
+        let options = GroupOptions {
+            commit_interval: Duration::from_millis(20),
+            records_assignments: false,
+        };
+        Self::with_options(name, topic, partitions, options)
+    }
+
+    /// As [`Self::new`], with options.
+    pub fn with_options(
+        name: &str,
+        topic: &str,
+        partitions: u8,
+        options: GroupOptions,
+    ) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
             topic: topic.to_owned(),
             partitions,
+            options,
             committed: watch::Sender::default(),
         })
+    }
+
+    /// The group id.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Waits until the group has committed at least these offsets.
+    pub async fn wait_for_offsets(&self, offsets: &BTreeMap<u8, i64>) {
+        let has_reached = |now: &BTreeMap<u8, i64>| {
+            let mut offsets = offsets.iter();
+            offsets.all(|(partition, offset)| now.get(partition) >= Some(offset))
+        };
+        // The sender is in `self`, so the channel stays open.
+        let _ = self.committed.subscribe().wait_for(has_reached).await;
     }
 
     /// Waits until every partition has a higher commit than at the time of this call.

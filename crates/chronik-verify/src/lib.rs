@@ -6,7 +6,7 @@
 //! simulated nodes, real processes and brokers of others.
 //!
 //! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`] and the
-//! members of a [`group`] are the clients that feed it.
+//! members of a [`group`] are the clients that feed it. [`run`] puts them together for `chronik verify`.
 //!
 //! Absent: processes, files and faults. The caller starts the nodes and breaks them.
 
@@ -15,9 +15,12 @@ pub mod content;
 pub mod group;
 pub mod history;
 mod recorder;
+pub mod run;
+mod topic;
 pub mod workload;
 
 pub use checker::{Anomaly, check};
 pub use history::{Entry, History, Operation, Outcome};
-pub use recorder::Recorder;
+pub use recorder::{Recorder, Violation};
+pub use topic::{TemporaryTopic, TopicOptions};
 pub use workload::{Reader, Workload, Writer};

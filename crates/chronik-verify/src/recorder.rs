@@ -25,8 +25,17 @@ struct Shared {
 #[derive(Default)]
 struct State {
     history: History,
-    violations: Vec<String>,
+    violations: Vec<Violation>,
     last_stamp: u64,
+}
+
+/// A broken guarantee that the history does not show.
+#[derive(Clone, Debug)]
+pub struct Violation {
+    /// The name under which a verdict counts it.
+    pub name: &'static str,
+    /// The details.
+    pub text: String,
 }
 
 impl Recorder {
@@ -71,7 +80,13 @@ impl Recorder {
 
     /// Records a broken guarantee that the history does not show.
     pub fn violation(&self, what: impl Display) {
-        self.lock().violations.push(what.to_string());
+        self.named_violation("client error", what);
+    }
+
+    /// As [`Self::violation`], with the name under which a verdict counts it.
+    pub fn named_violation(&self, name: &'static str, what: impl Display) {
+        let text = what.to_string();
+        self.lock().violations.push(Violation { name, text });
     }
 
     /// Records that every partition was read to its end.
@@ -114,11 +129,19 @@ impl Recorder {
         let state = self.lock();
         let anomalies = crate::check(&state.history);
         let anomalies = anomalies.iter().map(ToString::to_string);
-        state.violations.iter().cloned().chain(anomalies).collect()
+        let violations = state.violations.iter().map(|found| found.text.clone());
+        violations.chain(anomalies).collect()
     }
 
     /// Takes the history and the recorded violations, and leaves the recorder empty.
     pub fn take(&self) -> (History, Vec<String>) {
+        let (history, violations) = self.take_named();
+        let texts = violations.into_iter().map(|found| found.text);
+        (history, texts.collect())
+    }
+
+    /// As [`Self::take`], with the violations' names.
+    pub fn take_named(&self) -> (History, Vec<Violation>) {
         let state = std::mem::take(&mut *self.lock());
         (state.history, state.violations)
     }

@@ -1,5 +1,6 @@
 //! The command line: one file per command, settings from the one table.
 
+mod bench;
 mod cluster;
 mod completions;
 mod config;
@@ -7,6 +8,7 @@ mod consume;
 mod format;
 mod given;
 mod group;
+mod load_test;
 mod log;
 mod output;
 mod produce;
@@ -16,6 +18,7 @@ mod reference;
 mod start;
 mod time;
 mod topic;
+mod verify;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -87,6 +90,8 @@ pub(crate) fn command() -> Command {
         .subcommand(cluster::command())
         .subcommand(log::command())
         .subcommand(config::command())
+        .subcommand(bench::command())
+        .subcommand(verify::command())
         .subcommand(completions::command())
 }
 
@@ -128,6 +133,8 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args),
+        Some(("bench", args)) => bench::run(args),
+        Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     }

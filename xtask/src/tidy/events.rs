@@ -12,6 +12,7 @@ const PAGE: &str = "docs/log-events.md";
 /// Crates that do not run in a node.
 const OTHERS: &[&str] = &[
     "chronik-accept",
+    "chronik-bench",
     "chronik-client",
     "chronik-sim",
     "chronik-verify",

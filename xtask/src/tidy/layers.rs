@@ -49,8 +49,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "chronik-bench",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-client",
+            "chronik-verify",
+        ],
+    ),
+    (
         "chronik",
         &[
+            "chronik-bench",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",

@@ -262,9 +262,15 @@ impl Check<'_> {
     }
 
     fn leaves_the_world_to_the_seam(&mut self) {
-        // The acceptance runs and the test kit are about real processes, files and times.
-        let exempt = ["chronik-io", "chronik", "chronik-accept", "chronik-testkit"]
-            .contains(&self.file.crate_name().unwrap_or_default())
+        // The benchmark, the acceptance runs and the test kit are about real processes, files and times.
+        let exempt = [
+            "chronik-io",
+            "chronik",
+            "chronik-accept",
+            "chronik-bench",
+            "chronik-testkit",
+        ]
+        .contains(&self.file.crate_name().unwrap_or_default())
             || self.file.path.starts_with("crates/chronik-sim/src/bin/")
             || self.file.path == "crates/chronik-sim/src/main.rs"
             || self.file.is_test();

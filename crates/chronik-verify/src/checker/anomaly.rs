@@ -148,6 +148,35 @@ impl Anomaly {
         }
     }
 
+    /// The entries that together show the anomaly, in the order of the history.
+    pub fn evidence(&self) -> Vec<usize> {
+        let other = match self {
+            Self::Duplicated { first: seen, .. }
+            | Self::ChangedContent { first: seen, .. }
+            | Self::Reordered { first: seen, .. }
+            | Self::PollSkipped { skipped: seen, .. }
+            | Self::LogEndTooLow { known: seen, .. } => seen.entry,
+            Self::Lost {
+                passed_by: entry, ..
+            }
+            | Self::FailedRead { sent: entry, .. }
+            | Self::AbortedRead { aborted: entry, .. }
+            | Self::LogEndWentBack { earlier: entry, .. }
+            | Self::CommitWentBack { known: entry, .. }
+            | Self::StaleCommit { later: entry, .. }
+            | Self::DoubleOwner { first: entry, .. }
+            | Self::GenerationWentBack { earlier: entry, .. } => *entry,
+            Self::Unseen { .. }
+            | Self::PollWentBack { .. }
+            | Self::NeverSent { .. }
+            | Self::NeverCommitted { .. }
+            | Self::StalledGroup { .. } => return vec![self.entry()],
+        };
+        let mut entries = vec![other.min(self.entry()), other.max(self.entry())];
+        entries.dedup();
+        entries
+    }
+
     /// The rule's name, as reports count it.
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,8 +1,8 @@
 //! The rules of groups: committed offsets (I9), owners and generations, and stability (I10).
 //!
 //! A commit whose outcome is unknown may take effect at any later time, but not once a later
-//! generation is there: the coordinator refuses it then. Every rule compares all pairs within one
-//! group and partition, so a run of more than some ten thousand commits to one partition is slow.
+//! generation is there: the coordinator refuses it then. Every fetched offset is compared with
+//! all commits of its group and partition.
 
 use super::Anomaly;
 use crate::history::{Entry, Operation, Outcome, TopicPartition};
@@ -168,13 +168,15 @@ impl<'a> Facts<'a> {
 /// What an answer says was committed, and nothing later than what was known before (I9).
 fn check_committed_offsets(place: Place<'_>, told: &Offsets, found: &mut Vec<Anomaly>) {
     let (group, at) = place;
+    let commits = told.commits.iter();
+    let lowering: Vec<&Told> = commits.filter(|c| c.reset || !c.certain).collect();
     for answer in &told.answers {
         let floor = told
             .commits
             .iter()
             .chain(&told.answers)
             .filter(|known| known.certain && known.returned_ns < answer.invoked_ns)
-            .filter_map(|known| Some((told.least_since(known, answer)?, known.entry)))
+            .filter_map(|known| Some((least_since(&lowering, known, answer)?, known.entry)))
             .max_by_key(|(offset, _)| *offset);
         if let Some((known_offset, known)) = floor
             && answer.offset.is_none_or(|offset| offset < known_offset)
@@ -204,20 +206,19 @@ fn check_committed_offsets(place: Place<'_>, told: &Offsets, found: &mut Vec<Ano
     }
 }
 
-impl Offsets {
-    /// The least that can be there when `answer` is given, if `known` was there before.
-    fn least_since(&self, known: &Told, answer: &Told) -> Option<u64> {
-        let lowered = self.commits.iter().filter(|commit| {
-            let late_enough = !commit.certain || commit.returned_ns >= known.invoked_ns;
-            let early_enough = commit.invoked_ns <= answer.returned_ns;
-            late_enough && early_enough && commit.may_lower(known)
-        });
-        lowered
-            .filter_map(|commit| commit.offset)
-            .chain(known.offset)
-            .min()
-            .filter(|_| known.offset.is_some())
-    }
+/// The lowest offset that `answer` may return if `known` was committed before. Only the commits in
+/// `lowering`, resets and those with an unknown outcome, can lower it.
+fn least_since(lowering: &[&Told], known: &Told, answer: &Told) -> Option<u64> {
+    let lowered = lowering.iter().filter(|commit| {
+        let late_enough = !commit.certain || commit.returned_ns >= known.invoked_ns;
+        let early_enough = commit.invoked_ns <= answer.returned_ns;
+        late_enough && early_enough && commit.may_lower(known)
+    });
+    lowered
+        .filter_map(|commit| commit.offset)
+        .chain(known.offset)
+        .min()
+        .filter(|_| known.offset.is_some())
 }
 
 impl Told {

@@ -6,8 +6,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_client::{ClientError, Connection, ConnectionOptions, Stop};
-use chronik_protocol::generated as m;
+use chronik_protocol::{ApiKey, Encoder, Limits, Message, decode_assignment, generated as m};
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
 
@@ -15,8 +16,27 @@ use super::{Assignment, Consumer, Group};
 use crate::Reader;
 use crate::history::{Operation, Outcome, TopicPartition};
 
-/// The time between two rounds of commits.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
+const FIND_COORDINATOR: i16 = 4;
+const JOIN_GROUP: i16 = 7;
+const SYNC_GROUP: i16 = 5;
+const HEARTBEAT: i16 = 4;
+const LEAVE_GROUP: i16 = 4;
+const OFFSET_FETCH: i16 = 8;
+const OFFSET_COMMIT: i16 = 8;
+
+/// The versions that a member sends. Every Kafka since 3.0 supports them.
+pub(crate) const API_VERSIONS: [(ApiKey, i16); 7] = [
+    (ApiKey::FindCoordinator, FIND_COORDINATOR),
+    (ApiKey::JoinGroup, JOIN_GROUP),
+    (ApiKey::SyncGroup, SYNC_GROUP),
+    (ApiKey::Heartbeat, HEARTBEAT),
+    (ApiKey::LeaveGroup, LEAVE_GROUP),
+    (ApiKey::OffsetFetch, OFFSET_FETCH),
+    (ApiKey::OffsetCommit, OFFSET_COMMIT),
+];
+
+const PROTOCOL_TYPE: &str = "consumer";
+const ASSIGNOR: &str = "roundrobin";
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The next offset to read, by partition.
@@ -58,7 +78,8 @@ impl Session {
     pub(super) async fn run(mut self) -> Result<(), String> {
         let result = self.retry().await;
         if let (Err(reason), Some(consumer)) = (&result, &self.consumer) {
-            consumer.workload.recorder.violation(reason);
+            let recorder = &consumer.workload.recorder;
+            recorder.named_violation("group member failed", reason);
         }
         result
     }
@@ -97,9 +118,11 @@ impl Session {
     async fn serve(&mut self) -> Result<(), Interrupt> {
         let coordinator = self.find().await?;
         loop {
+            let invoked = self.stamp_assignment();
             let joined = self.join(&coordinator).await?;
             let partitions = self.sync(&coordinator, &joined).await?;
             let generation = joined.generation_id;
+            self.record_assignment(invoked, generation, &partitions);
             let fetched = self.fetch_offsets(&coordinator, generation, &partitions);
             let positions = fetched.await?;
             let reader = self.open_reader(&positions).await?;
@@ -139,7 +162,7 @@ impl Session {
                     .await?;
             }
             self.heartbeat(coordinator, generation).await?;
-            tokio::time::sleep(COMMIT_INTERVAL).await;
+            tokio::time::sleep(self.group.options.commit_interval).await;
         }
         Ok(())
     }
@@ -169,7 +192,7 @@ impl Session {
             member_id: self.member_id.as_str().into(),
             ..Default::default()
         };
-        check(coordinator.call(&request, 4).await?.error_code)
+        check(coordinator.call(&request, HEARTBEAT).await?.error_code)
     }
 
     async fn find(&mut self) -> Result<Connection, Interrupt> {
@@ -180,10 +203,17 @@ impl Session {
         // Each attempt goes to the next node, because this one's metadata may be stale.
         let address = self.addresses[0].clone();
         self.addresses.rotate_left(1);
-        let response = self.connect(&address).await?.call(&request, 6).await?;
+        let response = self
+            .connect(&address)
+            .await?
+            .call(&request, FIND_COORDINATOR)
+            .await?;
         let found = &response.coordinators[0];
         check(found.error_code)?;
-        let address = format!("{}:{}", found.host, found.port);
+        let address = match found.host.contains(':') {
+            true => format!("[{}]:{}", found.host, found.port),
+            false => format!("{}:{}", found.host, found.port),
+        };
         Ok(self.connect(&address).await?)
     }
 
@@ -198,14 +228,17 @@ impl Session {
                 session_timeout_ms: 10_000,
                 rebalance_timeout_ms: 10_000,
                 member_id: self.member_id.as_str().into(),
-                protocol_type: "numbers".into(),
+                protocol_type: PROTOCOL_TYPE.into(),
                 protocols: vec![m::join_group_request::JoinGroupRequestProtocol {
-                    name: "round-robin".into(),
-                    ..Default::default()
+                    name: ASSIGNOR.into(),
+                    metadata: encode(&m::ConsumerProtocolSubscription {
+                        topics: vec![self.group.topic.as_str().into()],
+                        ..Default::default()
+                    }),
                 }],
                 ..Default::default()
             };
-            let joined = coordinator.call(&request, 9).await?;
+            let joined = coordinator.call(&request, JOIN_GROUP).await?;
             if check(joined.error_code).is_ok() {
                 return Ok(joined);
             }
@@ -229,21 +262,32 @@ impl Session {
             let own = (0..self.group.partitions).skip(at).step_by(count.max(1));
             m::sync_group_request::SyncGroupRequestAssignment {
                 member_id: member.member_id.clone(),
-                assignment: own.collect(),
+                assignment: encode(&m::ConsumerProtocolAssignment {
+                    assigned_partitions: vec![m::consumer_protocol_assignment::TopicPartition {
+                        topic: self.group.topic.as_str().into(),
+                        partitions: own.map(i32::from).collect(),
+                    }],
+                    user_data: None,
+                }),
             }
         });
         let request = m::SyncGroupRequest {
             group_id: self.group.name.as_str().into(),
             generation_id: joined.generation_id,
             member_id: self.member_id.as_str().into(),
-            protocol_type: Some("numbers".into()),
-            protocol_name: Some("round-robin".into()),
+            protocol_type: Some(PROTOCOL_TYPE.into()),
+            protocol_name: Some(ASSIGNOR.into()),
             assignments: assignments.collect(),
             ..Default::default()
         };
-        let synced = coordinator.call(&request, 5).await?;
+        let synced = coordinator.call(&request, SYNC_GROUP).await?;
         check(synced.error_code)?;
-        Ok(synced.assignment.iter().copied().collect())
+        let assignment = decode_assignment(&synced.assignment, Limits::default())
+            .map_err(|error| Interrupt::Fatal(format!("invalid assignment: {error}")))?;
+        let topics = assignment.assigned_partitions.into_iter();
+        let partitions = topics.flat_map(|topic| topic.partitions).map(u8::try_from);
+        let partitions = partitions.collect::<Result<_, _>>();
+        partitions.map_err(|_| Interrupt::Fatal("an unknown partition was assigned".to_owned()))
     }
 
     /// The committed offsets of newly assigned partitions.
@@ -270,7 +314,7 @@ impl Session {
             ..Default::default()
         };
         let (committed, invoked) = (self.group.committed.borrow().clone(), self.stamp());
-        let response = coordinator.call(&request, 9).await?;
+        let response = coordinator.call(&request, OFFSET_FETCH).await?;
         check(response.groups[0].error_code)?;
         let mut positions = BTreeMap::new();
         for fetched in &response.groups[0].topics[0].partitions {
@@ -317,7 +361,7 @@ impl Session {
             ..Default::default()
         };
         let invoked = self.stamp();
-        let result = match coordinator.call(&request, 9).await {
+        let result = match coordinator.call(&request, OFFSET_COMMIT).await {
             Ok(response) => check(response.topics[0].partitions[0].error_code),
             Err(error) => Err(error.into()),
         };
@@ -347,13 +391,34 @@ impl Session {
             }],
             ..Default::default()
         };
-        check(coordinator.call(&request, 5).await?.error_code)
+        check(coordinator.call(&request, LEAVE_GROUP).await?.error_code)
     }
 
     /// The start of an operation in a consumer's history.
     fn stamp(&self) -> u64 {
         let consumer = self.consumer.as_ref();
         consumer.map_or(0, |consumer| consumer.workload.recorder.stamp())
+    }
+
+    /// The start of a join, if the group records assignments.
+    fn stamp_assignment(&self) -> Option<u64> {
+        self.group.options.records_assignments.then(|| self.stamp())
+    }
+
+    fn record_assignment(&self, invoked: Option<u64>, generation: i32, partitions: &BTreeSet<u8>) {
+        let (Some(invoked), Some(consumer)) = (invoked, &self.consumer) else {
+            return;
+        };
+        let at = |partition: &u8| consumer.workload.at(PartitionId::new((*partition).into()));
+        let own = Operation::Own {
+            group: self.group.name.clone(),
+            generation: generation.unsigned_abs(),
+            member: self.member_id.clone(),
+            from_ns: self.stamp(),
+            partitions: partitions.iter().map(at).collect(),
+        };
+        let recorder = &consumer.workload.recorder;
+        recorder.ended(consumer.process, invoked, Outcome::Ok, own);
     }
 
     /// Records a consumer's operation on one partition.
@@ -374,6 +439,16 @@ impl Session {
                 .ended(*process, invoked, outcome, operation);
         }
     }
+}
+
+/// A message of the consumer protocol in version 0, preceded by that version.
+fn encode(message: &impl Message) -> Bytes {
+    let mut encoder = Encoder::new();
+    let encoded = encoder.write(&0_i16);
+    encoded
+        .and_then(|()| message.encode(&mut encoder, 0))
+        .expect("a topic name and its partitions fit version 0");
+    encoder.finish().into_bytes()
 }
 
 /// Advances the positions past every record that is read. Never returns.

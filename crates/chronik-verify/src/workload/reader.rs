@@ -22,6 +22,7 @@ pub struct Reader {
     process: u32,
     /// The start offsets of the partitions from which nothing was read yet.
     starts: BTreeMap<PartitionId, Offset>,
+    has_failed: bool,
 }
 
 impl Reader {
@@ -60,6 +61,7 @@ impl Reader {
             workload: workload.clone(),
             process,
             starts,
+            has_failed: false,
         })
     }
 
@@ -83,11 +85,22 @@ impl Reader {
         match self.fetcher.next().await {
             Ok(record) => record.inspect(|record| self.record(invoked, record)),
             Err(error) => {
+                self.has_failed = true;
                 let text = format!("process {} cannot read: {error}", self.process);
-                self.workload.recorder.violation(text);
+                let name = match error {
+                    ClientError::OffsetOutOfRange { .. } => "log truncated below a consumer",
+                    ClientError::Batch { .. } => "corrupt record",
+                    _ => "read failed",
+                };
+                self.workload.recorder.named_violation(name, text);
                 None
             }
         }
+    }
+
+    /// Whether a read ended with an error.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     fn record(&mut self, invoked: u64, record: &FetchedRecord) {
@@ -95,7 +108,8 @@ impl Reader {
         let at = self.workload.at(record.partition);
         let offset = record.offset.get().unsigned_abs();
         let Some((process, number)) = record.value.as_deref().and_then(identify) else {
-            return recorder.violation(format!("the record at {at} offset {offset} is corrupt"));
+            let text = format!("the record at {at} offset {offset} is corrupt");
+            return recorder.named_violation("corrupt record", text);
         };
         let start = self.starts.remove(&record.partition);
         let poll = Operation::Poll {

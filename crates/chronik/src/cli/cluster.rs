@@ -86,6 +86,14 @@ pub(super) async fn connect(args: &ArgMatches) -> Result<Client, Failure> {
     connect_to(&address::named(args), ClientOptions::default()).await
 }
 
+/// As [`connect`], with these options.
+pub(super) async fn connect_with(
+    args: &ArgMatches,
+    options: ClientOptions,
+) -> Result<Client, Failure> {
+    connect_to(&address::named(args), options).await
+}
+
 /// As [`connect`], with a client whose requests and retries end within `limit`.
 pub(super) async fn connect_within(args: &ArgMatches, limit: Duration) -> Result<Client, Failure> {
     let mut options = ClientOptions {

@@ -3,6 +3,7 @@
 mod addresses;
 mod answers;
 mod bad_input;
+mod bench;
 mod cluster;
 mod compact;
 mod config;
@@ -25,6 +26,7 @@ mod small_volumes;
 mod stalls;
 mod stop;
 mod traffic;
+mod verify;
 mod wire;
 #[cfg(target_os = "linux")]
 mod zero_copy;

@@ -1,0 +1,144 @@
+//! What a benchmark run does, and which combinations of options are invalid.
+
+use std::time::Duration;
+
+use chronik_client::{Acks, ClientOptions, ConnectionOptions};
+use chronik_protocol::Codec;
+
+use crate::payload::HEADER_BYTES;
+
+/// A broker remembers the sequence numbers of this many batches per producer and partition.
+const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
+
+/// What is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Producers alone.
+    Produce,
+    /// Consumers alone, on a topic that was filled before.
+    Consume,
+    /// The time from a producer to a consumer, at a fixed rate.
+    EndToEnd,
+    /// Producers, and consumers that follow them.
+    Mixed,
+    /// As [`Self::EndToEnd`], with a fault in between.
+    Failover,
+}
+
+impl Workload {
+    /// Every workload.
+    pub const ALL: [Self; 5] = [
+        Self::Produce,
+        Self::Consume,
+        Self::EndToEnd,
+        Self::Mixed,
+        Self::Failover,
+    ];
+
+    /// Its subcommand.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Produce => "produce",
+            Self::Consume => "consume",
+            Self::EndToEnd => "e2e",
+            Self::Mixed => "mixed",
+            Self::Failover => "failover",
+        }
+    }
+
+    pub(crate) const fn consumes_while_producing(self) -> bool {
+        matches!(self, Self::EndToEnd | Self::Mixed | Self::Failover)
+    }
+}
+
+/// When the producers stop; the warm-up comes on top.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// After this time.
+    Duration(Duration),
+    /// After this many records, over all producers.
+    Records(u64),
+}
+
+/// The options of a run. Counts and rates are at least 1.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// What is measured.
+    pub workload: Workload,
+    /// The acknowledgements that producers require.
+    pub acks: Acks,
+    /// Whether producers are idempotent.
+    pub idempotent: bool,
+    /// The bytes of each value.
+    pub record_size: usize,
+    /// The number of distinct keys; with 0, records have no key.
+    pub keys: u64,
+    /// The percentage of each value that is zeros; the rest is random.
+    pub compressibility: u8,
+    /// The compression of batches.
+    pub codec: Codec,
+    /// The most bytes of a batch with several records, before compression.
+    pub batch_size: usize,
+    /// How long a batch waits for more records.
+    pub linger: Duration,
+    /// The most unanswered Produce requests on a connection.
+    pub max_in_flight: usize,
+    /// The number of producers, each with its own connections.
+    pub producers: u32,
+    /// The number of consumers, which divide the partitions between them.
+    pub consumers: u32,
+    /// Records per second over all producers; `None` is as fast as possible.
+    pub rate: Option<u64>,
+    /// The time before the measurement.
+    pub warmup: Duration,
+    /// The length of the measurement.
+    pub limit: Limit,
+    /// How long a response may take before the request is retried.
+    pub request_timeout: Duration,
+    /// How long a partition may make no progress before the run fails.
+    pub timeout: Duration,
+    /// Free text for the result.
+    pub label: Option<String>,
+}
+
+impl Options {
+    /// Fails with the reason if the options contradict each other.
+    pub fn check(&self, partitions: i32) -> Result<(), String> {
+        if self.record_size < HEADER_BYTES {
+            return Err(format!(
+                "--record-size must be at least {HEADER_BYTES}: a value holds its number, send time and checksum"
+            ));
+        }
+        if self.idempotent && self.acks != Acks::All {
+            return Err("--idempotence true requires --acks all".to_owned());
+        }
+        if self.idempotent && self.max_in_flight > IDEMPOTENT_IN_FLIGHT_MAX {
+            return Err(format!(
+                "--max-in-flight above {IDEMPOTENT_IN_FLIGHT_MAX} requires --idempotence false"
+            ));
+        }
+        if i64::from(self.consumers) > i64::from(partitions) {
+            return Err(format!(
+                "--consumers {} is more than --partitions {partitions}: a partition has one consumer",
+                self.consumers
+            ));
+        }
+        Ok(())
+    }
+
+    /// The options of every client of a run.
+    pub fn client(&self) -> ClientOptions {
+        ClientOptions {
+            connection: ConnectionOptions {
+                client_id: "chronik-bench".to_owned(),
+                connect_timeout: self.request_timeout.min(Duration::from_secs(5)),
+                request_timeout: self.request_timeout,
+                ..ConnectionOptions::default()
+            },
+            patience: self.timeout,
+            unknown_topic_patience: self.timeout,
+            backoff_min: Duration::from_millis(10),
+            backoff_max: Duration::from_millis(100),
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! One producer: a task that creates the records that are due, batches them and pipelines requests.
+//!
+//! It batches as Kafka's Java client does: a request has one batch for each partition that the broker
+//! leads, and a batch takes records until it is full, or has lingered and can be sent. Records without
+//! a key stay on one partition for a batch. Retriable errors are retried until `--timeout`.
+//! Absent: recovery from other errors, which end the run.
+
+mod partition;
+mod request;
+mod schedule;
+
+use std::sync::Arc;
+
+use chronik_client::{ClientError, partition_for_key};
+use chronik_protocol::BatchError;
+use chronik_types::ErrorCode;
+use chronik_verify::content;
+
+use self::partition::{Batch, Partition};
+use self::request::Results;
+use self::schedule::{Next, Schedule};
+use crate::alarm::Alarm;
+use crate::ledger::Streams;
+use crate::meter::{Meter, nanos};
+use crate::payload::{self, Stamp};
+use crate::router::{LinkId, Router};
+use crate::run::Context;
+
+/// The most unacknowledged bytes of a producer, unless its pipeline needs more.
+const BUFFER_BYTES: usize = 32 << 20;
+/// A request takes no further batch beyond this size.
+const REQUEST_BYTES: usize = 4 << 20;
+/// The bytes that a producer creates before it checks for responses.
+const ROUND_BYTES: usize = 1 << 20;
+/// The most bytes that a record adds to its key and value in a batch.
+const RECORD_OVERHEAD: usize = 16;
+/// At a high rate a producer creates records in rounds this far apart, not one by one.
+const ROUND_INTERVAL_NS: u64 = 100_000;
+
+/// What producers have done.
+#[derive(Debug, Default)]
+pub(crate) struct Produced {
+    pub(crate) acknowledged: Streams,
+    /// By partition, the offset after the last acknowledged record.
+    pub(crate) end_offsets: Vec<i64>,
+    pub(crate) retried_batches: u64,
+    /// Records of a fixed rate that were never created.
+    pub(crate) unsent: u64,
+    pub(crate) error: Option<String>,
+}
+
+impl Produced {
+    /// Adds the result of another producer.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.acknowledged.extend(other.acknowledged);
+        self.end_offsets.resize(other.end_offsets.len(), 0);
+        for (own, other) in self.end_offsets.iter_mut().zip(other.end_offsets) {
+            *own = other.max(*own);
+        }
+        self.retried_batches += other.retried_batches;
+        self.unsent += other.unsent;
+        self.error = self.error.take().or(other.error);
+    }
+}
+
+pub(crate) struct Producer {
+    context: Arc<Context>,
+    id: u32,
+    router: Router<Results>,
+    alarm: Alarm,
+    partitions: Vec<Partition>,
+    /// The partition of records without a key.
+    sticky: usize,
+    /// The partition that the next request considers first.
+    first_in_request: usize,
+    /// Records that were created and not acknowledged, and those of them that are in flight.
+    buffered: u64,
+    in_flight: u64,
+    value: Vec<u8>,
+    retried_batches: u64,
+    last_error: Option<ClientError>,
+}
+
+impl Producer {
+    /// Connects to the leaders and obtains a producer id, so that neither is measured.
+    pub(crate) async fn connect(context: Arc<Context>, id: u32) -> Result<Self, String> {
+        let (options, target) = (&context.options, &context.target);
+        let identity = match options.idempotent {
+            true => Some(
+                target
+                    .client
+                    .init_producer_id()
+                    .await
+                    .map_err(|e| e.to_string())?,
+            ),
+            false => None,
+        };
+        let partition = |index| Partition::new(index, options.codec, identity);
+        Ok(Self {
+            id,
+            router: Router::connect(target.clone(), options.timeout).await?,
+            alarm: Alarm::new().map_err(|error| format!("cannot start a thread: {error}"))?,
+            partitions: (0..target.partitions).map(partition).collect(),
+            sticky: id as usize % target.partitions,
+            first_in_request: 0,
+            buffered: 0,
+            in_flight: 0,
+            value: Vec::with_capacity(options.record_size),
+            retried_batches: 0,
+            last_error: None,
+            context,
+        })
+    }
+
+    /// Produces until its schedule ends and everything is acknowledged, or until an error.
+    pub(crate) async fn run(mut self, begin_ns: u64, meter: Arc<Meter>) -> Produced {
+        let mut schedule =
+            Schedule::new(&self.context.options, self.id, begin_ns, meter.start_ns());
+        let error = self.produce(&mut schedule, &meter).await.err();
+        if error.is_some() {
+            self.context.stop_producers();
+        }
+        let end_offsets = self.partitions.iter().map(|p| p.end_offset).collect();
+        let streams = (0..).zip(self.partitions);
+        Produced {
+            acknowledged: streams
+                .map(|(index, p)| ((index, self.id), p.acknowledged))
+                .collect(),
+            end_offsets,
+            retried_batches: self.retried_batches,
+            unsent: schedule.unsent(),
+            error,
+        }
+    }
+
+    async fn produce(&mut self, schedule: &mut Schedule, meter: &Meter) -> Result<(), String> {
+        let invalid = |error: BatchError| format!("cannot encode a batch: {error}");
+        while !self.context.are_producers_stopped() {
+            let now_ns = self.context.now_ns();
+            self.create_records(schedule, now_ns).map_err(invalid)?;
+            let next = schedule.peek(now_ns);
+            if next == Next::Done && self.buffered == 0 {
+                break;
+            }
+            // At the end no further record can be added to a batch.
+            let lingered_ns = match next == Next::Done {
+                true => Some(u64::MAX),
+                false => now_ns.checked_sub(nanos(self.context.options.linger)),
+            };
+            self.send_requests(lingered_ns).map_err(invalid)?;
+            let has_more = matches!(next, Next::Due(_)) && self.has_buffer_space();
+            let deadline = self
+                .next_deadline_ns(next, now_ns)
+                .map(|at| self.context.instant(at));
+            tokio::select! {
+                biased;
+                event = self.router.next() => match event.map_err(|error| error.to_string())? {
+                    Some(results) => self.settle(results, meter)?,
+                    None => self.check_progress()?,
+                },
+                // Lets the connections write what was just sent.
+                () = tokio::task::yield_now(), if has_more => {}
+                () = self.alarm.wait(deadline), if !has_more => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn buffer_records(&self) -> u64 {
+        let options = &self.context.options;
+        let request = options
+            .batch_size
+            .saturating_mul(self.partitions.len())
+            .min(REQUEST_BYTES);
+        let bytes = BUFFER_BYTES.max(request * (options.max_in_flight + 1));
+        (bytes / options.record_size).max(options.max_in_flight) as u64
+    }
+
+    /// Without a rate, only the next request's batches wait in the producer, so that the latency is
+    /// the broker's and not that of a long queue.
+    fn buffer_space(&self) -> u64 {
+        let options = &self.context.options;
+        let space = self.buffer_records().saturating_sub(self.buffered);
+        if options.rate.is_some() {
+            return space;
+        }
+        let batch_records = options.batch_size.div_ceil(options.record_size);
+        let waiting_max = (batch_records * self.partitions.len()) as u64;
+        space.min(waiting_max.saturating_sub(self.buffered - self.in_flight))
+    }
+
+    fn has_buffer_space(&self) -> bool {
+        self.buffer_space() > 0
+    }
+
+    fn create_records(&mut self, schedule: &mut Schedule, now_ns: u64) -> Result<(), BatchError> {
+        let context = Arc::clone(&self.context);
+        let options = &context.options;
+        let (count, timestamp_ms) = (self.partitions.len(), content::now().as_millis());
+        let full_above = options
+            .batch_size
+            .saturating_sub(context.record_bytes() + RECORD_OVERHEAD);
+        let sticky_since_ns = self.partitions[self.sticky].open_since_ns();
+        if sticky_since_ns.is_some_and(|since| now_ns >= since + nanos(options.linger))
+            && options.rate.is_some()
+        {
+            self.sticky = (self.sticky + 1) % count;
+        }
+        let round = ROUND_BYTES.div_ceil(options.record_size) as u64;
+        for _ in 0..self.buffer_space().min(round) {
+            let Next::Due(due_ns) = schedule.peek(now_ns) else {
+                break;
+            };
+            let position = schedule.advance(due_ns);
+            let key = (options.keys > 0).then(|| payload::key(self.id, position, options.keys));
+            let key = key.as_ref().map(|key| &key[..]);
+            let by_key = |key| partition_for_key(key, count as i32).get() as usize;
+            let index = key.map_or(self.sticky, by_key);
+            let partition = &mut self.partitions[index];
+            let stamp = Stamp {
+                producer: self.id,
+                partition: index as u32,
+                number: partition.next_number,
+                due_ns,
+            };
+            context.payloads.write(&mut self.value, stamp, key);
+            self.buffered += 1;
+            if partition.push(due_ns, timestamp_ms, key, &self.value)? > full_above {
+                partition.seal()?;
+                self.sticky = (index + 1) % count;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends requests until every connection is at its limit or has nothing to send.
+    fn send_requests(&mut self, lingered_ns: Option<u64>) -> Result<(), BatchError> {
+        loop {
+            let mut has_sent = false;
+            for link in self.router.links_below(self.context.options.max_in_flight) {
+                let batches = self.take_batches(link, lingered_ns)?;
+                if !batches.is_empty() {
+                    has_sent = true;
+                    self.router
+                        .send(link, |to| request::send(&self.context, to, batches));
+                }
+            }
+            if !has_sent {
+                return Ok(());
+            }
+        }
+    }
+
+    fn take_batches(
+        &mut self,
+        link: LinkId,
+        lingered_ns: Option<u64>,
+    ) -> Result<Vec<Batch>, BatchError> {
+        let (count, first) = (self.partitions.len(), self.first_in_request);
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        for index in (first..count).chain(0..first) {
+            if self.router.leader(index) != Some(link) {
+                continue;
+            }
+            if bytes >= REQUEST_BYTES {
+                self.first_in_request = index;
+                break;
+            }
+            let Some(batch) = self.partitions[index].take(lingered_ns)? else {
+                continue;
+            };
+            if index == self.sticky && self.partitions[index].open_since_ns().is_none() {
+                self.sticky = (index + 1) % count;
+            }
+            bytes += batch.bytes.len();
+            self.in_flight += batch.records();
+            batches.push(batch);
+        }
+        Ok(batches)
+    }
+
+    /// When the next record is due or the next batch has lingered. A batch that has lingered
+    /// already waits for a response or a leader, not for a time.
+    fn next_deadline_ns(&self, next: Next, now_ns: u64) -> Option<u64> {
+        let linger_ns = nanos(self.context.options.linger);
+        let open = self.partitions.iter().filter_map(Partition::open_since_ns);
+        let lingered = open
+            .map(|since| since + linger_ns)
+            .filter(|at| *at > now_ns);
+        let record = match next {
+            Next::At(due_ns) => Some(due_ns.max(now_ns + ROUND_INTERVAL_NS)),
+            Next::Due(_) | Next::Done => None,
+        };
+        lingered.chain(record).min()
+    }
+
+    fn settle(&mut self, results: Results, meter: &Meter) -> Result<(), String> {
+        let (now_ns, mut fatal) = (self.context.now_ns(), None);
+        for (batch, result) in results {
+            let index = batch.partition;
+            let partition = &mut self.partitions[index];
+            self.in_flight -= batch.records();
+            match result {
+                Ok(base_offset) => {
+                    partition.acknowledge(&batch, base_offset);
+                    self.buffered -= batch.records();
+                    meter.record(now_ns, index, &batch.due);
+                }
+                Err(error) => {
+                    // The broker rejects the batches behind a failed one for their sequence.
+                    let is_follow_up = partition.has_failed_batch()
+                        && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber);
+                    partition.fail(batch, now_ns);
+                    self.retried_batches += 1;
+                    if error.is_retriable() {
+                        self.last_error = Some(error);
+                    } else if !is_follow_up {
+                        fatal.get_or_insert_with(|| format!("a producer failed: {error}"));
+                    }
+                }
+            }
+            if partition.requeue_failed() {
+                self.router.invalidate(index);
+            }
+        }
+        fatal.map_or(Ok(()), Err)
+    }
+
+    /// Runs after each leader look-up, which follows every failure.
+    fn check_progress(&self) -> Result<(), String> {
+        let timeout = self.context.options.timeout;
+        let limit_ns = self.context.now_ns().saturating_sub(nanos(timeout));
+        let is_stuck = |p: &Partition| p.failing_since_ns.is_some_and(|since| since < limit_ns);
+        match (self.partitions.iter().position(is_stuck), &self.last_error) {
+            (Some(index), Some(error)) => Err(format!(
+                "partition {index} acknowledged nothing for {timeout:?} (--timeout): {error}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The result of a run. Its JSON form is an interface: keys are only added.
+//!
+//! MB are 10^6 bytes of keys and values before compression. Times count from the end of the warm-up.
+
+mod compare;
+mod describe;
+mod html;
+mod plot;
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub use self::compare::{Comparison, Difference, Ratio};
+pub use self::describe::{MEASUREMENT_HEADER, number};
+
+/// The version of the JSON form.
+pub(crate) const FORMAT: u32 = 1;
+
+/// A fixed rate counts as reached from this share on.
+const RATE_REACHED: f64 = 0.95;
+
+/// Everything that a run measured, and under which conditions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    pub format: u32,
+    pub workload: String,
+    pub label: Option<String>,
+    /// Whether the run had no error and its read-back no anomaly.
+    pub passed: bool,
+    /// The version of the program that ran the benchmark; set by the caller.
+    pub bench_version: String,
+    pub started_unix_ms: i64,
+    pub broker: Broker,
+    pub client: Settings,
+    /// The machine of the benchmark, which need not be that of the brokers.
+    pub machine: Machine,
+    /// Latency is from the intended send time to the acknowledgement.
+    pub produce: Option<Measurement>,
+    /// Latency is from the intended send time to the consumer; in `consume`, that of a Fetch.
+    pub consume: Option<Measurement>,
+    pub failover: Option<Failover>,
+    /// `None` if an error prevented it.
+    pub read_back: Option<ReadBack>,
+    pub retried_batches: u64,
+    /// Records of a fixed rate that the producers never got to.
+    pub unsent_records: u64,
+    pub warnings: Vec<String>,
+    pub errors: Vec<String>,
+}
+
+/// The cluster and the topic.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Broker {
+    pub version: String,
+    pub brokers: usize,
+    pub durability: String,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub min_insync_replicas: Option<u32>,
+    pub topic_configs: BTreeMap<String, String>,
+}
+
+/// The clients' settings, named as their flags.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Settings {
+    pub acks: String,
+    pub idempotence: bool,
+    pub record_size: usize,
+    pub keys: u64,
+    pub compressibility: u8,
+    pub compression: String,
+    pub batch_size: usize,
+    pub linger_ms: f64,
+    pub max_in_flight: usize,
+    pub producers: u32,
+    pub consumers: u32,
+    pub rate: Option<u64>,
+    pub warmup_seconds: f64,
+    pub duration_seconds: Option<f64>,
+    pub records: Option<u64>,
+    pub request_timeout_seconds: f64,
+}
+
+/// A machine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Machine {
+    pub host: String,
+    pub os: String,
+    pub cpu: String,
+    /// The cores that the process may use.
+    pub cores: usize,
+    pub memory_bytes: Option<u64>,
+}
+
+/// The figures of the producers or of the consumers, without the warm-up.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Measurement {
+    pub records: u64,
+    pub seconds: f64,
+    pub records_per_second: f64,
+    pub mb_per_second: f64,
+    pub latency_ms: Latency,
+    /// The longest time in which a partition had records due and completed none.
+    pub longest_gap_ms: f64,
+    pub timeline: Vec<Sample>,
+}
+
+/// Percentiles over records, at most 1 % too high.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Latency {
+    pub p50: f64,
+    pub p90: f64,
+    pub p99: f64,
+    pub p99_9: f64,
+    pub max: f64,
+}
+
+/// One interval of a timeline.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Sample {
+    /// The end of the interval; negative during the warm-up.
+    pub seconds: f64,
+    pub records_per_second: f64,
+    pub mb_per_second: f64,
+    /// `None` if no record completed.
+    pub latency_ms: Option<Latency>,
+}
+
+/// The fault of a `failover` run. Its effect is the `longest_gap_ms` of both measurements.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Failover {
+    pub fault: String,
+    pub at_seconds: f64,
+}
+
+/// All records of the run, including those of the warm-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadBack {
+    /// With acks=0, the records that the broker received.
+    pub acknowledged: u64,
+    pub read: u64,
+    /// Acknowledged and never read intact.
+    pub lost: u64,
+    /// Further copies of a record.
+    pub duplicated: u64,
+    /// Read, and not as a producer sent them.
+    pub corrupt: u64,
+}
+
+impl Latency {
+    fn named(self) -> [(&'static str, f64); 5] {
+        [
+            ("p50", self.p50),
+            ("p90", self.p90),
+            ("p99", self.p99),
+            ("p99.9", self.p99_9),
+            ("max", self.max),
+        ]
+    }
+}
+
+impl Report {
+    /// Reads the output of `--json`.
+    pub fn from_json(text: &str) -> Result<Self, String> {
+        let report: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        match report.format {
+            FORMAT => Ok(report),
+            other => Err(format!(
+                "it has format {other}, and this version reads {FORMAT}"
+            )),
+        }
+    }
+
+    /// The measurements, each with the name of its row.
+    pub fn measurements(&self) -> impl Iterator<Item = (&'static str, &Measurement)> {
+        let consume = if self.workload == "consume" {
+            "consume"
+        } else {
+            "end to end"
+        };
+        let sides = [("produce", &self.produce), (consume, &self.consume)].into_iter();
+        sides.filter_map(|(name, side)| Some((name, side.as_ref()?)))
+    }
+
+    /// Adds the errors and warnings that follow from the figures, and decides whether the run passed.
+    pub(crate) fn conclude(&mut self) {
+        if let Some(ReadBack {
+            lost,
+            duplicated,
+            corrupt,
+            ..
+        }) = self.read_back
+            && lost + duplicated + corrupt > 0
+        {
+            let counts = format!("{lost} lost, {duplicated} duplicated and {corrupt} corrupt");
+            self.errors
+                .insert(0, format!("the read-back found {counts} records"));
+        }
+        if self.errors.is_empty() && self.measurements().next().is_none() {
+            self.errors
+                .push("no record was measured: raise --duration or --rate".to_owned());
+        }
+        self.passed = self.errors.is_empty();
+        if let (true, Some(rate), Some(produce)) = (self.passed, self.client.rate, &self.produce)
+            && (produce.records_per_second < rate as f64 * RATE_REACHED || self.unsent_records > 0)
+        {
+            self.warnings.push(format!(
+                "the rate of {rate} records/s was not reached ({} records were never sent), so latencies include the time in the producers' backlog",
+                self.unsent_records
+            ));
+        }
+        if cfg!(debug_assertions) {
+            self.warnings
+                .push("this is a debug build, which is much slower than a release".to_owned());
+        }
+    }
+}

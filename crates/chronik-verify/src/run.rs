@@ -1,0 +1,340 @@
+//! One run of `chronik verify`: clients work while the user causes faults, then the history is checked.
+//!
+//! ```text
+//! producers and groups ─► pending sends end ─► final read ─► groups catch up ─► offsets ─► verdict
+//!       duration         └──────────── each step within the recovery timeout ───────────┘
+//! ```
+//! Producers are idempotent and use acks=all. A run that cannot finish its steps does not pass.
+//! Absent: log end queries during faults, which a deposed leader may answer with a stale offset.
+
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{
+    Client, ClientError, ClientOptions, Connection, ConnectionOptions, IfMissing, Producer,
+    ProducerOptions, Stop,
+};
+use chronik_types::{ErrorCode, Offset};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+pub use self::verdict::{Counts, Evidence, Finding, Status, Verdict};
+use crate::group::{API_VERSIONS, Consumer, Group, GroupOptions, Member};
+use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Writer};
+
+/// Processes of the history. Producers count from 1.
+const FIRST_MEMBER: u32 = 1001;
+const FINAL_READER: u32 = 0;
+
+const VALUE_BYTES_MAX: u64 = 500;
+const COMMIT_INTERVAL: Duration = Duration::from_millis(1000 / Options::COMMITS_PER_SECOND as u64);
+/// How often one member of each group leaves and joins again.
+const REBALANCE_INTERVAL: Duration = Duration::from_secs(10);
+/// Longer than a JoinGroup request may be held, and short enough to get past a paused broker.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What a run does.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// How long the producers write.
+    pub duration: Duration,
+    /// The most records per second, over all producers.
+    pub rate: u32,
+    /// The number of producers, from 1 to 1000.
+    pub producers: u32,
+    /// The number of consumer groups.
+    pub groups: u32,
+    /// The number of members in each group, at least 1.
+    pub consumers: u32,
+    /// How long each step after the duration may take.
+    pub recovery_timeout: Duration,
+}
+
+impl Options {
+    /// How often a group commits the offset of each partition.
+    pub const COMMITS_PER_SECOND: u32 = 5;
+}
+
+/// A run on an existing topic of at most 255 partitions.
+#[derive(Debug)]
+pub struct Run {
+    options: Options,
+    addresses: Vec<String>,
+    workload: Workload,
+    groups: Vec<Arc<Group>>,
+}
+
+impl Run {
+    /// Prepares a run. `addresses` are those of the brokers.
+    pub fn new(addresses: Vec<String>, topic: &TemporaryTopic, options: Options) -> Self {
+        let partitions = u8::try_from(topic.partitions).expect("the caller limits the partitions");
+        let group = |number| {
+            let options = GroupOptions {
+                commit_interval: COMMIT_INTERVAL,
+                records_assignments: true,
+            };
+            let name = format!("{}-group-{number}", topic.name);
+            Group::with_options(&name, &topic.name, partitions, options)
+        };
+        Self {
+            groups: (1..=options.groups).map(group).collect(),
+            workload: Workload::new(&topic.name, topic.partitions),
+            addresses,
+            options,
+        }
+    }
+
+    /// The number of acknowledged records so far.
+    pub fn acknowledged(&self) -> usize {
+        self.workload.recorder.acknowledged()
+    }
+
+    /// Runs for the duration or until `end_early` completes, and checks the history. Fails only if
+    /// the clients cannot start.
+    pub async fn execute(
+        &self,
+        end_early: impl Future<Output = ()>,
+    ) -> Result<(Verdict, History), ClientError> {
+        let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
+        let client = self.connect().await?;
+        self.check_api_versions(&client).await?;
+        let members = self.start_members(&stop_members).await?;
+        let writers = self.start_writers(&stop_writers).await?;
+        let _ = timeout(self.options.duration, end_early).await;
+        stop_writers.send_replace(true);
+        let finished = Box::pin(self.finish(&client, writers)).await;
+        stop_members.send_replace(true);
+        // A member that cannot leave has recorded all that it did.
+        let _ = timeout(REQUEST_TIMEOUT, members.join_all()).await;
+        let (history, violations) = self.workload.recorder.take_named();
+        let verdict = Verdict::new(&history, &violations, finished.err());
+        Ok((verdict, history))
+    }
+
+    /// Deletes the groups; their members must have left.
+    pub async fn delete_groups(&self, client: &Client) -> Result<(), ClientError> {
+        for group in &self.groups {
+            match client.delete_group(group.name()).await {
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    fn connection_options() -> ConnectionOptions {
+        ConnectionOptions {
+            client_id: "chronik-verify".to_owned(),
+            connect_timeout: Duration::from_secs(3),
+            request_timeout: REQUEST_TIMEOUT,
+            ..ConnectionOptions::default()
+        }
+    }
+
+    /// Longer than the whole run: an unavailable cluster is not a violation.
+    fn patience(&self) -> Duration {
+        self.options.duration + self.options.recovery_timeout * 5
+    }
+
+    async fn connect(&self) -> Result<Client, ClientError> {
+        let options = ClientOptions {
+            connection: Self::connection_options(),
+            patience: self.patience(),
+            unknown_topic_patience: self.options.recovery_timeout,
+            backoff_max: Duration::from_millis(250),
+            ..ClientOptions::default()
+        };
+        Client::connect_with(&self.addresses, options).await
+    }
+
+    /// Group members would retry forever on a broker that lacks their request versions.
+    async fn check_api_versions(&self, client: &Client) -> Result<(), ClientError> {
+        client.topic(&self.workload.topic, IfMissing::Fail).await?;
+        if self.groups.is_empty() {
+            return Ok(());
+        }
+        for address in &self.addresses {
+            let connected = Connection::connect_with(address, Self::connection_options()).await;
+            let Ok(connection) = connected else { continue };
+            connection.negotiate().await?;
+            for (api, version) in API_VERSIONS {
+                if connection.pick_at_most(api, version)? != version {
+                    return Err(ClientError::Options(
+                        "the broker is older than Kafka 3.0: verify it without consumer groups",
+                    ));
+                }
+            }
+            break;
+        }
+        Ok(())
+    }
+
+    async fn start_writers(&self, stop: &watch::Sender<bool>) -> Result<JoinSet<()>, ClientError> {
+        // All producers connect before the first one writes: a fault may follow the first record.
+        let mut producers = Vec::new();
+        for _ in 0..self.options.producers {
+            let options = ProducerOptions {
+                buffer_bytes: 1 << 20,
+                delivery_timeout: self.patience(),
+                ..ProducerOptions::default()
+            };
+            producers.push(Producer::new(self.connect().await?, options).await?);
+        }
+        let mut writers = JoinSet::new();
+        for (process, producer) in (1..).zip(producers) {
+            let writer = Writer {
+                process,
+                interval: Duration::from_secs(self.options.producers.into()) / self.options.rate,
+                value_bytes_max: VALUE_BYTES_MAX,
+            };
+            let writing = self
+                .workload
+                .clone()
+                .write(producer, writer, stop.subscribe());
+            // The history has the records that failed.
+            writers.spawn(async move { drop(writing.await) });
+        }
+        Ok(writers)
+    }
+
+    async fn start_members(&self, stop: &watch::Sender<bool>) -> Result<JoinSet<()>, ClientError> {
+        let mut members = JoinSet::new();
+        let mut process = FIRST_MEMBER;
+        for group in &self.groups {
+            for index in 0..self.options.consumers {
+                let consumer = Consumer {
+                    client: self.connect().await?,
+                    workload: self.workload.clone(),
+                    process,
+                };
+                process += 1;
+                let lifetime = match index {
+                    0 => Duration::MAX,
+                    _ => REBALANCE_INTERVAL * index,
+                };
+                let (group, addresses) = (Arc::clone(group), self.addresses.clone());
+                members.spawn(run_member(
+                    group,
+                    addresses,
+                    consumer,
+                    lifetime,
+                    stop.subscribe(),
+                ));
+            }
+        }
+        Ok(members)
+    }
+
+    /// The steps after the duration. The error says why the history is incomplete.
+    async fn finish(&self, client: &Client, writers: JoinSet<()>) -> Result<(), String> {
+        let pending = async { Ok(writers.join_all().await) };
+        self.step("pending records were not acknowledged", pending)
+            .await?;
+        let ends = self
+            .step("the final read did not finish", self.read_all())
+            .await?;
+        // After an anomaly a group may be unable to go on, which would only delay the verdict.
+        if self.workload.recorder.check().is_empty() {
+            self.wait_for_groups(&ends).await;
+        }
+        let offsets = self.fetch_offsets(client);
+        self.step("the committed offsets could not be fetched", offsets)
+            .await
+    }
+
+    async fn step<T>(
+        &self,
+        failure: &str,
+        work: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        let limit = self.options.recovery_timeout;
+        match timeout(limit, work).await {
+            Ok(result) => result.map_err(|cause| format!("{failure}: {cause}")),
+            Err(_) => Err(format!("{failure} within {limit:?}")),
+        }
+    }
+
+    /// Reads every partition with a new client; returns the end offsets of those with records.
+    async fn read_all(&self) -> Result<BTreeMap<u8, i64>, String> {
+        let client = loop {
+            match self.connect().await {
+                Ok(client) => break client,
+                Err(_) => sleep(COMMIT_INTERVAL).await,
+            }
+        };
+        let mut ends = BTreeMap::new();
+        let mut is_complete = true;
+        // An error ends a reader, and must not hide the records of the other partitions.
+        for partition in self.workload.partitions() {
+            let range = vec![(partition, Offset::ZERO, Stop::HighWatermark)];
+            let reader = Reader::open(client.clone(), &self.workload, FINAL_READER, range).await;
+            let mut reader = reader.map_err(|error| error.to_string())?;
+            while let Some(record) = reader.next().await {
+                ends.insert(partition.get() as u8, record.offset.next().get());
+            }
+            is_complete &= !reader.has_failed();
+        }
+        if !is_complete {
+            return Err("a partition cannot be read".to_owned());
+        }
+        self.workload.recorder.read_to_the_end();
+        Ok(ends)
+    }
+
+    async fn wait_for_groups(&self, ends: &BTreeMap<u8, i64>) {
+        let limit = self.options.recovery_timeout;
+        for group in &self.groups {
+            if timeout(limit, group.wait_for_offsets(ends)).await.is_err() {
+                let name = group.name();
+                let text = format!("{name} did not commit the end offsets within {limit:?}");
+                self.workload
+                    .recorder
+                    .named_violation("stalled group", text);
+                return;
+            }
+        }
+    }
+
+    async fn fetch_offsets(&self, client: &Client) -> Result<(), String> {
+        let recorder = &self.workload.recorder;
+        for group in &self.groups {
+            let invoked = recorder.stamp();
+            let offsets = client.group_offsets(group.name()).await;
+            let offsets = offsets.map_err(|error| error.to_string())?;
+            for partition in self.workload.partitions() {
+                let offset = offsets.get(&(self.workload.topic.clone(), partition));
+                let fetched = Operation::FetchOffset {
+                    group: group.name().to_owned(),
+                    at: self.workload.at(partition),
+                    generation: None,
+                    offset: offset.and_then(|offset| u64::try_from(offset.get()).ok()),
+                };
+                recorder.ended(FINAL_READER, invoked, Outcome::Ok, fetched);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps one member in its group until `stop`; it leaves and joins again after each `lifetime`.
+async fn run_member(
+    group: Arc<Group>,
+    addresses: Vec<String>,
+    consumer: Consumer,
+    lifetime: Duration,
+    mut stop: watch::Receiver<bool>,
+) {
+    loop {
+        let options = Run::connection_options();
+        let member = Member::start_consuming(&group, addresses.clone(), options, consumer.clone());
+        let is_stopped = timeout(lifetime, stop.wait_for(|stop| *stop)).await.is_ok();
+        // A member records its own failure.
+        if member.leave().await.is_err() || is_stopped {
+            return;
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The options of the workloads of `chronik bench`, and each workload's defaults.
+
+use std::path::PathBuf;
+
+use chronik_bench::{Limit, Options, Workload};
+use chronik_client::Acks;
+use chronik_protocol::Codec;
+use clap::{Arg, ArgMatches, value_parser};
+
+use super::super::load_test::{self, duration, flag, option, positive_duration, usage, value};
+use super::super::{Failure, cluster};
+
+const SIZE_MAX: usize = 32 << 20;
+const RATE_MAX: u64 = 1_000_000_000;
+
+pub(super) fn of(workload: Workload) -> Vec<Arg> {
+    let mut args = load(workload);
+    if workload == Workload::Failover {
+        args.extend(fault());
+    }
+    args.extend(producer(workload));
+    args.extend(load_test::topic_args("16", 10_000));
+    args.extend([
+        option(
+            "timeout",
+            "DURATION",
+            "Fail if a partition makes no progress for this long",
+        )
+        .default_value("60s")
+        .value_parser(positive_duration),
+        option(
+            "label",
+            "TEXT",
+            "Text to include in the result, such as the brokers' hardware",
+        ),
+        option(
+            "report",
+            "FILE",
+            "Write an HTML report with plots of throughput and latency over time",
+        ),
+        flag(
+            "json",
+            "Print the result as JSON, which `chronik bench compare` reads",
+        ),
+        flag("quiet", "Do not show progress"),
+        cluster::bootstrap(),
+    ]);
+    args
+}
+
+fn load(workload: Workload) -> Vec<Arg> {
+    let (default_rate, default_duration) = match workload {
+        Workload::Produce | Workload::Mixed => ("max", "10s"),
+        Workload::Consume => ("max", "5s"),
+        Workload::EndToEnd => ("5000", "10s"),
+        Workload::Failover => ("1000", "20s"),
+    };
+    let clients = || value_parser!(u32).range(1..=1000);
+    let mut args = vec![
+        option(
+            "rate",
+            "N|max",
+            "Records per second over all producers, or max for as many as the cluster accepts",
+        )
+        .default_value(default_rate)
+        .value_parser(rate),
+        option(
+            "duration",
+            "DURATION",
+            "How long the producers run after the warm-up",
+        )
+        .default_value(default_duration)
+        .value_parser(positive_duration),
+        option("warmup", "DURATION", "Time before the measurement starts")
+            .default_value("2s")
+            .value_parser(duration),
+        option(
+            "producers",
+            "N",
+            "Number of producers, each with its own connections",
+        )
+        .default_value("1")
+        .value_parser(clients()),
+        option(
+            "consumers",
+            "N",
+            "Number of consumers, which divide the partitions; they also do the read-back",
+        )
+        .default_value("1")
+        .value_parser(clients()),
+    ];
+    if workload != Workload::Failover {
+        let records = option(
+            "records",
+            "N",
+            "Produce this many records after the warm-up, instead of running for --duration",
+        );
+        args.insert(
+            2,
+            records
+                .value_parser(value_parser!(u64).range(1..))
+                .conflicts_with("duration"),
+        );
+    }
+    args
+}
+
+fn fault() -> [Arg; 3] {
+    [
+        option("command", "COMMAND", "Shell command that causes the fault [default: kill a node of a local cluster]"),
+        option("fault-after", "DURATION", "Time from the end of the warm-up to the fault [default: a quarter of --duration]")
+            .value_parser(duration),
+        option("data-dir", "DIR", "Directory in which the local cluster keeps its data [default: the temporary directory]")
+            .value_parser(value_parser!(PathBuf))
+            .conflicts_with("command"),
+    ]
+}
+
+fn producer(workload: Workload) -> [Arg; 10] {
+    let (linger, request_timeout) = match workload {
+        Workload::Produce | Workload::Consume | Workload::Mixed => ("5ms", "30s"),
+        Workload::EndToEnd => ("0ms", "30s"),
+        Workload::Failover => ("0ms", "5s"),
+    };
+    [
+        option("acks", "0|1|all", "Required acknowledgements")
+            .default_value("all")
+            .value_parser(["0", "1", "all"]),
+        option(
+            "idempotence",
+            "BOOL",
+            "Whether producers are idempotent [default: true with --acks all]",
+        )
+        .value_parser(value_parser!(bool)),
+        option("record-size", "SIZE", "Bytes of each value, at least 24")
+            .default_value("1KiB")
+            .value_parser(size),
+        option(
+            "keys",
+            "N",
+            "Number of distinct 16-byte keys, which choose the partition; 0 for no keys",
+        )
+        .default_value("0")
+        .value_parser(value_parser!(u64)),
+        option(
+            "compressibility",
+            "PERCENT",
+            "Share of each value that a codec can remove",
+        )
+        .default_value("50")
+        .value_parser(value_parser!(u8).range(0..=100)),
+        option(
+            "compression",
+            "CODEC",
+            "Compression codec for record batches",
+        )
+        .alias("codec")
+        .default_value("none")
+        .value_parser(Codec::ALL.map(Codec::name)),
+        option(
+            "batch-size",
+            "SIZE",
+            "Maximum size of a batch before compression",
+        )
+        .default_value("64KiB")
+        .value_parser(size),
+        option(
+            "linger",
+            "DURATION",
+            "How long a batch waits for more records",
+        )
+        .default_value(linger)
+        .value_parser(duration),
+        option(
+            "max-in-flight",
+            "N",
+            "Maximum unanswered Produce requests per connection; at most 5 with idempotence",
+        )
+        .default_value("5")
+        .value_parser(value_parser!(u16).range(1..=256)),
+        option(
+            "request-timeout",
+            "DURATION",
+            "Retry a request that has no response after this time",
+        )
+        .default_value(request_timeout)
+        .value_parser(positive_duration),
+    ]
+}
+
+fn rate(text: &str) -> Result<Option<u64>, String> {
+    match text.parse() {
+        Ok(rate @ 1..=RATE_MAX) => Ok(Some(rate)),
+        _ if text == "max" => Ok(None),
+        _ => Err(format!(
+            "expected records per second from 1 to {RATE_MAX}, or max"
+        )),
+    }
+}
+
+fn size(text: &str) -> Result<usize, String> {
+    let digits = text
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit = match unit {
+        "" | "B" => Some(1),
+        "KiB" => Some(1 << 10),
+        "MiB" => Some(1 << 20),
+        _ => None,
+    };
+    let bytes = unit.and_then(|unit| number.parse::<usize>().ok()?.checked_mul(unit));
+    let bytes = bytes.filter(|bytes| (1..=SIZE_MAX).contains(bytes));
+    bytes.ok_or_else(|| "expected 1 byte to 32MiB, such as 100, 64KiB or 1MiB".to_owned())
+}
+
+pub(super) fn options(workload: Workload, args: &ArgMatches) -> Result<Options, Failure> {
+    let acks = match value::<String>(args, "acks").as_str() {
+        "0" => Acks::None,
+        "1" => Acks::Leader,
+        _ => Acks::All,
+    };
+    let codec: String = value(args, "compression");
+    // `failover` has no such option.
+    let records = args.try_get_one::<u64>("records").ok().flatten();
+    let options = Options {
+        workload,
+        acks,
+        idempotent: args
+            .get_one("idempotence")
+            .copied()
+            .unwrap_or(acks == Acks::All),
+        record_size: value(args, "record-size"),
+        keys: value(args, "keys"),
+        compressibility: value(args, "compressibility"),
+        codec: Codec::ALL
+            .into_iter()
+            .find(|known| known.name() == codec)
+            .unwrap_or_default(),
+        batch_size: value(args, "batch-size"),
+        linger: value(args, "linger"),
+        max_in_flight: value::<u16>(args, "max-in-flight").into(),
+        producers: value(args, "producers"),
+        consumers: value(args, "consumers"),
+        rate: value(args, "rate"),
+        warmup: value(args, "warmup"),
+        limit: match records {
+            Some(records) => Limit::Records(*records),
+            None => Limit::Duration(value(args, "duration")),
+        },
+        request_timeout: value(args, "request-timeout"),
+        timeout: value(args, "timeout"),
+        label: args.get_one("label").cloned(),
+    };
+    options.check(value(args, "partitions")).map_err(usage)?;
+    Ok(options)
+}

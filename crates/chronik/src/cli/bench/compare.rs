@@ -1,0 +1,96 @@
+//! `chronik bench compare A.json B.json`: the ratios between two results.
+
+use chronik_bench::Report;
+use chronik_bench::report::{Comparison, Ratio, number};
+use clap::{Arg, ArgMatches, Command};
+
+use super::super::load_test::{failure, flag, usage, value};
+use super::super::output::{self, Output, printable};
+use super::super::{Failure, Outcome};
+
+pub(super) fn command() -> Command {
+    Command::new("compare")
+        .about("Print the ratios between two results of `chronik bench --json`")
+        .after_help("Exit codes: 0 compared; 1 one of the runs had failed; 2 a file is not a result, or the results share no figure.")
+        .arg(Arg::new("A").required(true).help("File with the baseline"))
+        .arg(Arg::new("B").required(true).help("File with the result to compare with it"))
+        .arg(flag("json", "Print the comparison as JSON"))
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let paths: [String; 2] = [value(args, "A"), value(args, "B")];
+    let reports = [read(&paths[0])?, read(&paths[1])?];
+    let [a, b] = &reports;
+    let comparison = Comparison::new(a, b);
+    if comparison.ratios.is_empty() {
+        return Err(usage(format!(
+            "the results have no measurement in common: A is of the workload {}, B of {}",
+            a.workload, b.workload
+        )));
+    }
+    let mut out = Output::new();
+    match args.get_flag("json") {
+        true => out.json(&comparison)?,
+        false => print(&mut out, &comparison)?,
+    }
+    out.flush()?;
+    match paths
+        .iter()
+        .zip(&reports)
+        .find(|(_, report)| !report.passed)
+    {
+        Some((path, report)) => Err(failure(format!(
+            "the run of {path} had failed: {}",
+            report.errors.join("; ")
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn read(path: &str) -> Result<Report, Failure> {
+    let text = std::fs::read_to_string(path);
+    let text = text.map_err(|error| usage(format!("cannot read {path}: {error}")))?;
+    Report::from_json(&text).map_err(|error| {
+        usage(format!(
+            "{path} is not a result of `chronik bench --json`: {error}"
+        ))
+    })
+}
+
+fn print(out: &mut Output, comparison: &Comparison) -> Outcome {
+    for difference in &comparison.differences {
+        for (name, run, text) in [
+            (difference.name, "A", &difference.a),
+            ("", "B", &difference.b),
+        ] {
+            out.line(&format!(
+                "{name:<14}{run}: {}",
+                printable(text.as_deref().unwrap_or("-"))
+            ))?;
+        }
+    }
+    if !comparison.differences.is_empty() {
+        out.line("")?;
+    }
+    let row = |ratio: &Ratio| {
+        let better = match (ratio.b > ratio.a) == ratio.higher_is_better {
+            _ if number(ratio.a) == number(ratio.b) => "",
+            true => "B",
+            false => "A",
+        };
+        let quotient = ratio.ratio.map_or_else(|| "-".to_owned(), number);
+        vec![
+            ratio.name.clone(),
+            number(ratio.a),
+            number(ratio.b),
+            quotient,
+            better.to_owned(),
+        ]
+    };
+    let rows = comparison.ratios.iter().map(row);
+    out.line(&output::table(
+        &["", "A", "B", "B/A", "BETTER"],
+        &[1, 2, 3],
+        rows,
+    ))
+}
