@@ -15,6 +15,7 @@ mod operations;
 mod partitions;
 mod raising;
 mod reassignments;
+pub(crate) mod recovery;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topics;

@@ -72,6 +72,7 @@ impl MetadataDelta {
         let mut delta = Self {
             cluster: before.cluster_id() != after.cluster_id()
                 || before.default_durability() != after.default_durability()
+                || before.recoveries != after.recoveries
                 || before.features() != after.features()
                 || before.next_producer_id() != after.next_producer_id()
                 || before.intents != after.intents

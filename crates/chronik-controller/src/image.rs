@@ -20,6 +20,7 @@ pub use apply::ApplyOutcome;
 
 use crate::durability::{effective_min_isr, topic_durability};
 use crate::intent::{NodeIntent, PlannedMove};
+use crate::quorum_recovery::QuorumRecovery;
 use crate::record::{ConfigResource, Listener, PartitionRegistration, SupportedFeature};
 
 /// The state of the cluster after one entry of the metadata log.
@@ -30,6 +31,7 @@ pub struct MetadataImage {
     pub(crate) cluster: Option<(ClusterId, Durability)>,
     pub(crate) features: OrdMap<String, i16>,
     pub(crate) brokers: OrdMap<NodeId, Arc<BrokerRegistration>>,
+    pub(crate) recoveries: Vector<Arc<QuorumRecovery>>,
     pub(crate) topics: OrdMap<TopicId, TopicImage>,
     pub(crate) names: OrdMap<TopicName, TopicId>,
     /// Collision keys of the names that have a `.` or `_`.
@@ -178,6 +180,18 @@ impl MetadataImage {
     pub(crate) fn full_brokers(&self) -> impl Iterator<Item = NodeId> {
         let full = self.brokers().filter(|broker| broker.disk_full);
         full.map(|broker| broker.node)
+    }
+
+    /// The recoveries from a lost majority, oldest first.
+    pub fn recoveries(&self) -> impl Iterator<Item = &QuorumRecovery> {
+        self.recoveries.iter().map(Arc::as_ref)
+    }
+
+    /// Whether a recovery has given up this data directory.
+    #[must_use]
+    pub fn is_lost_voter(&self, node: NodeId, directory: DirectoryId) -> bool {
+        let mut recoveries = self.recoveries();
+        recoveries.any(|recovery| recovery.lost_voters.contains(&(node, directory)))
     }
 
     /// A topic by name.

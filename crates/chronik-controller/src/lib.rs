@@ -22,6 +22,7 @@ mod intent;
 mod operation;
 mod placement;
 mod planner;
+mod quorum_recovery;
 mod readiness;
 mod reassignment;
 mod record;
@@ -32,6 +33,7 @@ pub mod topic_config;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;
+pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
     Random, check_operations_level,
@@ -44,6 +46,7 @@ pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use operation::{
     Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
 };
+pub use quorum_recovery::QuorumRecovery;
 pub use record::{
     BrokerRegistered, ConfigResource, Listener, MetadataRecord, PartitionRegistration,
     Reassignment, SupportedFeature,

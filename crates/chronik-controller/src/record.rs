@@ -20,6 +20,7 @@ use chronik_types::{
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::intent::{NodeIntent, PlannedMove};
+use crate::quorum_recovery::QuorumRecovery;
 
 /// One fact.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,6 +62,8 @@ pub enum MetadataRecord {
         /// The broker.
         node: NodeId,
     },
+    /// The quorum was recovered after the loss of a majority. Needs `chronik.version` 2.
+    QuorumRecovered(QuorumRecovery),
     /// A topic exists, without partitions so far.
     TopicCreated {
         /// Its identity.
@@ -249,6 +252,7 @@ mod kind {
     pub(super) const BROKER_DISK_CHANGED: u8 = 12;
     pub(super) const NODE_INTENT_CHANGED: u8 = 13;
     pub(super) const MOVE_PLANNED: u8 = 14;
+    pub(super) const QUORUM_RECOVERED: u8 = 20;
 }
 
 /// The newest version of a kind that is read.
@@ -268,6 +272,7 @@ impl MetadataRecord {
             Self::BrokerChanged { .. } => kind::BROKER_CHANGED,
             Self::BrokerDiskChanged { .. } => kind::BROKER_DISK_CHANGED,
             Self::BrokerRemoved { .. } => kind::BROKER_REMOVED,
+            Self::QuorumRecovered(_) => kind::QUORUM_RECOVERED,
             Self::TopicCreated { .. } => kind::TOPIC_CREATED,
             Self::TopicDeleted { .. } => kind::TOPIC_DELETED,
             Self::PartitionCreated { .. } => kind::PARTITION_CREATED,
@@ -336,6 +341,7 @@ impl MetadataRecord {
                 w.bool(*full);
             }
             Self::BrokerRemoved { node } => w.node(*node),
+            Self::QuorumRecovered(recovery) => recovery.write(w),
             Self::TopicCreated { id, name } => {
                 w.uuid(id.get());
                 w.str(name.as_str());
@@ -420,6 +426,7 @@ impl MetadataRecord {
                 full: r.bool()?,
             },
             kind::BROKER_REMOVED => Self::BrokerRemoved { node: r.node()? },
+            kind::QUORUM_RECOVERED => Self::QuorumRecovered(QuorumRecovery::read(r)?),
             kind::TOPIC_CREATED => Self::TopicCreated {
                 id: TopicId::new(r.uuid()?),
                 name: read_topic_name(r)?,
@@ -474,6 +481,7 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::BROKER_CHANGED => "BrokerChanged",
         kind::BROKER_DISK_CHANGED => "BrokerDiskChanged",
         kind::BROKER_REMOVED => "BrokerRemoved",
+        kind::QUORUM_RECOVERED => "QuorumRecovered",
         kind::TOPIC_CREATED => "TopicCreated",
         kind::TOPIC_DELETED => "TopicDeleted",
         kind::PARTITION_CREATED => "PartitionCreated",

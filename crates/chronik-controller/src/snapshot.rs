@@ -32,7 +32,9 @@ impl MetadataImage {
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::default();
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-        let records = self.intent_records();
+        let mut records = self.intent_records();
+        let recoveries = self.recoveries().cloned();
+        records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
         let version = match records.is_empty() {
             true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
             false => 4,

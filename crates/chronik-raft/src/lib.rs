@@ -26,7 +26,9 @@ mod wire;
 pub use error::{ProposeError, RaftStartError, ReadBarrierError, RpcError};
 pub use feed::{MetadataFeed, MetadataUpdate};
 pub use leadership::Leadership;
-pub use node::{Applied, MemberProgress, MembershipError, QuorumState, RaftNode};
+pub use node::{
+    Applied, ForcedQuorum, LogPosition, MemberProgress, MembershipError, QuorumState, RaftNode,
+};
 pub use options::{RaftOptions, RaftTiming, SnapshotLimits};
 pub use rpc::RpcKind;
 pub use transport::{NoTransport, RpcClass, Transport, TransportError, TransportFuture};

@@ -11,6 +11,7 @@
 
 mod contact;
 mod membership;
+mod recovery;
 #[cfg(test)]
 mod tests;
 mod unanswered;
@@ -51,6 +52,7 @@ use crate::state_machine::StateMachine;
 use crate::types::{Address, Member, Runtime, TypeConfig};
 use crate::wire;
 pub use membership::MembershipError;
+pub use recovery::{ForcedQuorum, LogPosition};
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 

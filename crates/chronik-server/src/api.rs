@@ -35,6 +35,7 @@ mod offset_for_leader_epoch;
 mod operate_cluster;
 mod produce;
 mod raft_voters;
+mod recover_quorum;
 mod unregister_broker;
 mod update_features;
 
@@ -101,6 +102,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<raft_voters::RemoveRaftVoter>(),
     Api::of::<operate_cluster::OperateCluster>(),
     Api::of::<describe_operations::DescribeOperations>(),
+    Api::of::<recover_quorum::RecoverQuorum>(),
 ];
 
 /// One API: its versions and its handler.

@@ -27,6 +27,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
 use crate::metadata::read_barrier::ReadBarrier;
+use crate::metadata::recovery::Recovery;
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
@@ -68,6 +69,7 @@ pub(crate) struct Broker {
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) controller: ControllerClient,
     pub(crate) quorum: QuorumClient,
+    pub(crate) recovery: Arc<Recovery>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) refused_batches: RefusedBatches,

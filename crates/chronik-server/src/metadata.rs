@@ -11,6 +11,8 @@ pub(crate) mod controller_runtime;
 pub(crate) mod duplicate_node_id;
 pub(crate) mod formation;
 pub(crate) mod heartbeat_sender;
+pub(crate) mod lost_voters;
 pub(crate) mod membership;
 pub(crate) mod quorum;
 pub(crate) mod read_barrier;
+pub(crate) mod recovery;

@@ -39,9 +39,11 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::controller_runtime;
 use crate::metadata::formation::{self, Formation};
+use crate::metadata::lost_voters;
 use crate::metadata::membership;
 use crate::metadata::quorum::QuorumClient;
 use crate::metadata::read_barrier::ReadBarrier;
+use crate::metadata::recovery::Recovery;
 use crate::net::bind::bind;
 use crate::node::inspector::Inspector;
 use crate::node::sizing::Sizing;
@@ -126,6 +128,7 @@ impl Node {
             drop(bind(endpoint).await.map_err(StartError::Bind)?);
         }
         let data_dir = Arc::new(storage::open(&env, &config, is_alone).await?);
+        lost_voters::check_mark(&env, &data_dir.path).await;
 
         health.enter(Stage::Recovering);
         let progress = Arc::clone(&pages.recovery);
@@ -219,6 +222,11 @@ impl Node {
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),
             controller: ControllerClient::new(controller.clone(), raft.clone(), Arc::clone(&peers)),
             peers: Arc::clone(&peers),
+            recovery: Arc::new(Recovery::new(
+                env.clock.clone(),
+                raft.clone(),
+                Arc::clone(&peers),
+            )),
             internal: internal_address,
             producer_ids: ProducerIds::default(),
             refused_batches: RefusedBatches::default(),
@@ -260,6 +268,7 @@ impl Node {
                 raft: raft.clone(),
                 controller,
                 formation: formation.clone(),
+                recovery: Arc::clone(&broker.recovery),
                 sessions: Arc::clone(&sessions),
                 replicas: Arc::clone(&replicas),
                 peers: Arc::clone(&broker.peers),
@@ -288,7 +297,7 @@ impl Node {
         );
         tasks.spawn("moves", moves::run(Arc::clone(&broker), raft.clone()));
         tasks.spawn("replica lag", replicas.watch_deadlines());
-        run_beside(&broker, &mut tasks);
+        run_beside(&broker, &raft, &mut tasks);
         for (endpoint, listener) in broker.config.listeners.iter().zip(listeners) {
             let name = endpoint.name.clone().into();
             tasks.spawn(
@@ -415,8 +424,11 @@ fn controller_of(config: &NodeConfig) -> Controller {
     })
 }
 
-/// Tasks that need nothing but the broker.
-fn run_beside(broker: &Arc<Broker>, tasks: &mut Owners) {
+/// Tasks that need little more than the broker.
+fn run_beside(broker: &Arc<Broker>, raft: &RaftNode, tasks: &mut Owners) {
+    let (env, path) = (broker.env.clone(), broker.data_dir.path.clone());
+    let watch = lost_voters::watch(env, path, raft.clone(), Arc::clone(&broker.peers));
+    tasks.spawn("lost voters", watch);
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));

@@ -87,6 +87,10 @@ pub(crate) enum PeerApiKey {
     ReplicaFetch,
     /// An empty directory wants to belong to the cluster.
     Join,
+    /// Before a recovery: how far a survivor's metadata log is, and whether it has a leader.
+    Survey,
+    /// A survivor is to take part in no other node's recovery for a while.
+    ReserveRecovery,
     /// What the leader of the metadata log knows of its quorum.
     DescribeQuorum,
     /// A node's version, disk and replica sizes.
@@ -107,19 +111,23 @@ impl PeerApiKey {
             Self::Heartbeat => 10_103,
             Self::ReplicaFetch => 10_104,
             Self::Join => 10_105,
+            Self::Survey => 10_140,
+            Self::ReserveRecovery => 10_141,
             Self::DescribeQuorum => 10_110,
             Self::NodeReport => 10_120,
             Self::RangeFetch => 10_130,
         }
     }
 
-    const OWN: [Self; 9] = [
+    const OWN: [Self; 11] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
         Self::Heartbeat,
         Self::ReplicaFetch,
         Self::Join,
+        Self::Survey,
+        Self::ReserveRecovery,
         Self::DescribeQuorum,
         Self::NodeReport,
         Self::RangeFetch,

@@ -78,6 +78,16 @@ impl Nodes<'_, '_> {
         self.world.kill_for_good(place(node));
     }
 
+    /// A node may exit with these words; it then starts again with an empty disk.
+    pub fn allow_refusal(&mut self, node: NodeId, words: &'static str) {
+        self.world.machines[place(node)].may_refuse = Some(words);
+    }
+
+    /// A node's network and disk stand still for a while.
+    pub fn freeze(&mut self, node: NodeId, lasts: Duration) -> Result<(), Stuck> {
+        self.world.stand_still(place(node), lasts)
+    }
+
     /// All nodes have this setting from their next start on.
     pub fn set(&mut self, name: &'static str, value: &'static str) {
         for machine in self.world.nodes() {

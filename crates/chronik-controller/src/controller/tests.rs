@@ -8,6 +8,7 @@ mod model;
 mod operations;
 mod reassignments;
 mod rebalance;
+mod recovery;
 mod topics;
 
 use std::fmt::Write as _;

@@ -103,6 +103,10 @@ impl MetadataImage {
                     delta.configs.insert(resource);
                 }
             }
+            MetadataRecord::QuorumRecovered(recovery) => {
+                self.recoveries.push_back(Arc::new(recovery.clone()));
+                delta.cluster = true;
+            }
             MetadataRecord::TopicCreated { id, name } => self.replay_topic(*id, name, delta),
             MetadataRecord::TopicDeleted { id } => self.replay_deletion(*id, delta),
             MetadataRecord::PartitionCreated {

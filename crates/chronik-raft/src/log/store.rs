@@ -133,6 +133,16 @@ impl LogStore {
         Ok(())
     }
 
+    /// The last entry, which may have been purged.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.memory().last()
+    }
+
+    /// All entries that have not been purged.
+    pub(crate) fn entries(&self) -> Vec<Entry> {
+        self.memory().range(&(..))
+    }
+
     /// How far the writer is.
     pub(crate) fn progress(&self) -> Arc<Progress> {
         self.progress.clone()

@@ -20,6 +20,12 @@ const LEASE_MARGIN: Duration = Duration::from_millis(10);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembershipError(String);
 
+impl MembershipError {
+    pub(super) fn new(why: impl fmt::Display) -> Self {
+        Self(why.to_string())
+    }
+}
+
 impl fmt::Display for MembershipError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

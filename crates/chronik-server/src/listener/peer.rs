@@ -24,8 +24,10 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client;
 use crate::metadata::controller_runtime::ControllerQueue;
 use crate::metadata::formation::Formation;
+use crate::metadata::lost_voters;
 use crate::metadata::membership;
 use crate::metadata::quorum;
+use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, HandshakeError};
@@ -52,6 +54,7 @@ pub(crate) struct Services {
     pub(crate) raft: RaftNode,
     pub(crate) controller: ControllerQueue,
     pub(crate) formation: Formation,
+    pub(crate) recovery: Arc<Recovery>,
     pub(crate) sessions: Arc<BrokerSessions>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) peers: Arc<Peers>,
@@ -129,6 +132,9 @@ async fn serve(
     drop(unproven);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
+    if lost_voters::is_lost(&services.raft, peer.member) {
+        return Ok(lost_voters::refuse(socket, peer.member).await?);
+    }
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
     services.peers.note_begun(peer.member.node_id);
@@ -139,6 +145,7 @@ async fn serve(
         ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
+        () = lost_voters::until_lost(&services.raft, peer.member) => return Ok(()),
     };
     services.peers.note_ended(peer.member.node_id);
     if channel == Channel::Heartbeat {
@@ -335,6 +342,8 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             report.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
+        Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
+        Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {
             let joined = membership::answer_join(&services.raft, &services.peers, body);
             joined.await

@@ -213,7 +213,7 @@ impl Formation {
         let (known, _) = self.introduce(others).await;
         let mut why = match known.is_empty() {
             true => "no other node is reachable",
-            false => "no reachable node has a metadata log, and the quorum needs a majority of the voters; start the other voters, or restore their data directories",
+            false => "no reachable node has a metadata log, and the quorum needs a majority of the voters; start the other voters, or restore their data directories; the last resort is `chronik cluster recover`",
         }
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {

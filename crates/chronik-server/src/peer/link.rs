@@ -15,7 +15,7 @@ use chronik_io::sync::Mutex;
 use chronik_raft::TransportError;
 use chronik_types::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use super::handshake;
@@ -26,6 +26,9 @@ use super::{Channel, PeerApiKey, frame};
 /// Messages that may wait to be sent on one connection.
 const OUTBOX: usize = 256;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// The error for every request of a lost voter. Part of the protocol: the voter exits when it gets it.
+pub(crate) const LOST_VOTER: &str = "fenced: the metadata quorum was recovered without this voter";
 
 /// A message on its way.
 pub(super) struct Message {
@@ -60,7 +63,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
             Ok(stream) => {
                 caller.contacts.begun(node);
                 let (reader, writer) = stream.into_split();
-                carry(reader, writer, inbox, channel).await;
+                carry(reader, writer, inbox, channel, Arc::clone(&caller.fenced)).await;
                 caller.contacts.ended(node);
             }
             Err(why) => {
@@ -118,11 +121,12 @@ async fn carry(
     writer: impl AsyncWrite + Unpin,
     mut inbox: mpsc::Receiver<Message>,
     channel: Channel,
+    fenced: Arc<Notify>,
 ) {
     let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
     let silence_max = silence_max(channel);
     let pending = Pending::default();
-    let mut reading = tokio::spawn(read_answers(reader, Arc::clone(&pending)));
+    let mut reading = tokio::spawn(read_answers(reader, Arc::clone(&pending), fenced));
     let (mut correlation, mut seen) = (0_u32, None);
     let mut look = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two looks must not follow each other at once.
@@ -173,8 +177,12 @@ async fn until_silent(bytes: &ByteCount, silence_max: Duration) {
     }
 }
 
-async fn read_answers(mut reader: impl AsyncRead + Unpin, pending: Pending) {
+async fn read_answers(mut reader: impl AsyncRead + Unpin, pending: Pending, fenced: Arc<Notify>) {
     while let Ok(answer) = frame::read_answer(&mut reader).await {
+        // Only here has the peer proven that it knows the cluster secret.
+        if answer.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
+            fenced.notify_one();
+        }
         let reply = pending.lock().remove(&answer.correlation);
         if let Some(reply) = reply {
             // The caller may have given up.
@@ -196,7 +204,13 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
         let (reader, writer) = tokio::io::split(ours);
         let (outbox, inbox) = mpsc::channel(1);
-        tokio::spawn(carry(reader, writer, inbox, Channel::Replication));
+        tokio::spawn(carry(
+            reader,
+            writer,
+            inbox,
+            Channel::Replication,
+            Arc::default(),
+        ));
         let body = Bytes::from(vec![7; 4 << 20]);
         let (mut request, mut response) = (Vec::new(), Vec::new());
         let key = PeerApiKey::ReplicaFetch;

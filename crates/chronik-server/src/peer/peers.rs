@@ -15,7 +15,7 @@ use chronik_raft::{
 };
 use chronik_types::{ClusterId, DirectoryId, NodeId};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::link::{self, Message, Outbox};
 use super::reachability::Reachability;
@@ -33,6 +33,8 @@ pub(super) struct Caller {
     pub(super) secret: Secret,
     pub(super) rng: Rng,
     pub(super) contacts: Arc<Reachability>,
+    /// Notified when a peer responds with [`link::LOST_VOTER`].
+    pub(super) fenced: Arc<Notify>,
 }
 
 impl Caller {
@@ -81,6 +83,7 @@ impl Peers {
                 secret,
                 rng,
                 contacts: Arc::new(Reachability::new(clock)),
+                fenced: Arc::default(),
             },
             links: Mutex::default(),
             addresses: RwLock::default(),
@@ -99,6 +102,11 @@ impl Peers {
     /// Nodes that have gone so lately that others may not have taken over from them yet.
     pub(crate) fn just_gone(&self) -> BTreeSet<NodeId> {
         self.caller.contacts.just_gone()
+    }
+
+    /// Returns once a peer has responded that the quorum was recovered without this node.
+    pub(crate) async fn until_fenced(&self) {
+        self.caller.fenced.notified().await;
     }
 
     /// A node has connected to this one.

@@ -6,6 +6,7 @@ mod classes;
 mod clients;
 mod distance;
 mod metadata;
+mod quorum;
 mod start;
 
 use std::ops::RangeInclusive;

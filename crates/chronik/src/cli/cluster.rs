@@ -13,6 +13,7 @@ pub(super) mod operate;
 mod overview;
 mod partitions;
 mod quorum;
+mod recover;
 mod status;
 mod upgrade;
 
@@ -39,12 +40,14 @@ pub(super) fn command() -> Command {
         .subcommand(can_restart::command())
         .subcommand(upgrade::command())
         .subcommand(elect_leaders::command())
+        .subcommand(recover::command())
 }
 
 pub(super) fn run_command(args: &ArgMatches) -> Outcome {
     match args.subcommand() {
         Some(("status", args)) => run(status::run(args, &address::find(args)?)),
         Some(("elect-leaders", args)) => run(elect_leaders::run(args, &address::find(args)?)),
+        Some(("recover", args)) => run(recover::run(args, &address::find(args)?)),
         Some(("rebalance", args)) => run(moves::rebalance(args, &address::find(args)?)),
         Some(("reassign", args)) => run(moves::reassign(args, &address::find(args)?)),
         Some(("moves", args)) => run(moves::moves(args, &address::find(args)?)),

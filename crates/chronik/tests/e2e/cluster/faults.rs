@@ -16,6 +16,7 @@ mod majority;
 mod network;
 mod power;
 mod processes;
+mod recovery;
 mod strangers;
 
 use super::load::{Load, TOPIC};

@@ -55,6 +55,20 @@ fn the_commands_about_scaling_work_as_written() {
     }
 }
 
+#[test]
+fn the_commands_about_a_lost_majority_work_as_written() {
+    let (start, _) = PAGE.split_once("### Try a rolling restart").unwrap();
+    let recovery = include_str!("../../../../../docs/recovery.md");
+    let said = run(blocks(start, "sh") + &blocks(recovery, "sh"));
+    for text in [
+        "dry run: nothing",
+        "\nfirst order\n",
+        "\nafter the recovery\n",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
 /// Runs a script that must succeed, and returns its output.
 fn run(mut script: String) -> String {
     let dir = data_dir();

@@ -1,0 +1,85 @@
+//! A silent node, and a lost majority.
+
+use std::time::Duration;
+
+use chronik_client::Connection;
+use chronik_protocol::generated::RecoverQuorumRequest;
+use chronik_sim::Stuck;
+use chronik_sim::steered::Nodes;
+use tracing::Level;
+
+use super::{ALL, connect, in_any_order, make, read, run, write};
+
+fn write_to(nodes: &mut Nodes<'_, '_>, value: &'static str) -> Result<(), Stuck> {
+    let addresses = nodes.addresses();
+    nodes.ask("nothing is written", async move {
+        let client = connect(&addresses).await;
+        make(&client, "kept", 1).await;
+        write(client, "kept", value.to_owned()).await;
+    })
+}
+
+#[test]
+fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
+    // Seeds with the default session.
+    for (seed, is_controller) in [(2, true), (3, false), (6, false), (7, true)] {
+        for (millis, is_fenced) in [(1000, false), (2000, true)] {
+            let report = run(seed, 3, Level::INFO, |nodes| {
+                nodes.start_all()?;
+                write_to(nodes, "before")?;
+                let controller = nodes.controller()?;
+                let mut all = ALL.into_iter();
+                let frozen = all.find(|node| (*node == controller) == is_controller);
+                nodes.freeze(frozen.unwrap(), Duration::from_millis(millis))?;
+                nodes.note("thawed");
+                nodes.run_for(Duration::from_secs(2))?;
+                nodes.until_whole().map(drop)
+            });
+            let log = report.log.text();
+            let (before, after) = log.split_once("thawed").unwrap();
+            let fenced = [before, after].map(|log| log.matches("broker_fenced").count());
+            assert_eq!(fenced, [usize::from(is_fenced), 0], "seed {seed}: {log}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_majority_is_recovered_and_the_old_voters_are_refused() {
+    // Seeds with `min.insync.replicas=1`.
+    for seed in [3, 6, 9, 12, 15, 18] {
+        let report = run(seed, 3, Level::INFO, |nodes| {
+            nodes.start_all()?;
+            write_to(nodes, "before")?;
+            nodes.until_whole()?;
+            let [survivor, lost @ ..] = in_any_order(nodes);
+            lost.iter().for_each(|node| nodes.kill(*node));
+            let address = nodes.address(survivor);
+            let response = nodes.ask("the recovery does not end", async move {
+                let request = RecoverQuorumRequest {
+                    validate_only: false,
+                    timeout_ms: 10_000,
+                };
+                let connection = Connection::connect(&address).await.unwrap();
+                connection.call(&request, 0).await.unwrap()
+            })?;
+            assert_eq!(response.error_code, 0, "{response:?}");
+            write_to(nodes, "after")?;
+            for node in lost {
+                nodes.allow_refusal(node, "recovered without this voter");
+                nodes.start(node);
+            }
+            nodes.until_all_show("the emptied nodes do not catch up", |image| {
+                let kept = image.topic("kept").into_iter();
+                let mut kept = kept.flat_map(|topic| topic.partitions());
+                image.recoveries().count() == 1 && kept.any(|(_, state)| state.isr.len() == 3)
+            })?;
+            let addresses = nodes.addresses();
+            let values = nodes.ask("nothing is read", async move {
+                read(connect(&addresses).await, "kept").await
+            })?;
+            assert_eq!(values, ["before", "after"]);
+            Ok(())
+        });
+        assert_eq!(report.log.text().matches("gets an empty disk:").count(), 2);
+    }
+}
