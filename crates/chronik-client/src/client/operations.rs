@@ -123,7 +123,7 @@ impl Client {
     }
 
     /// Sends a request to one node after another until a response is final. `on_failure` sees each
-    /// failure that made it go on; the result is the most informative of them.
+    /// failure that made it go on; the result is the first of the most informative ones.
     async fn ask_each<R: Request + 'static, T>(
         &self,
         request: &R,
@@ -150,7 +150,7 @@ impl Client {
             // The next request begins with the next node.
             self.0.doubts.fetch_add(1, Ordering::Relaxed);
             on_failure(&error);
-            failure = std::cmp::max_by_key(failure, error, informativeness);
+            failure = std::cmp::max_by_key(error, failure, informativeness);
             if self.clock().now().since(started) > self.options().patience {
                 break;
             }
@@ -162,8 +162,9 @@ impl Client {
 /// A node's response says more about the cluster than its version, and that more than its silence.
 const fn informativeness(error: &ClientError) -> u8 {
     match error {
-        ClientError::Refused { .. } => 2,
-        ClientError::Version { .. } => 1,
-        _ => 0,
+        ClientError::Refused { .. } => 3,
+        ClientError::Version { .. } => 2,
+        ClientError::Options(_) => 0,
+        _ => 1,
     }
 }

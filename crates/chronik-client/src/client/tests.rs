@@ -47,6 +47,19 @@ async fn who_told_what_does_not_hold_is_not_the_first_to_be_asked_again() {
 }
 
 #[tokio::test]
+async fn a_server_without_cluster_operations_is_named_and_sent_no_such_request() {
+    let fake = Fake::start(&[]).await;
+    let client = client(&fake).await;
+    let operated = client.operate(&Operation::Rebalance, false).await;
+    let described = client.describe_operations(false).await;
+    for error in [operated.unwrap_err(), described.unwrap_err()] {
+        let is_named = matches!(&error, ClientError::Version { addr, .. } if *addr == fake.addr);
+        assert!(is_named, "{error}");
+    }
+    assert!(!fake.lock().requests.iter().any(|api| api.is_extension()));
+}
+
+#[tokio::test]
 async fn nobody_at_any_address_is_told_at_once() {
     let error = Client::connect(&["127.0.0.1:1".to_owned()]).await;
     assert!(matches!(error, Err(ClientError::Connect { .. })));

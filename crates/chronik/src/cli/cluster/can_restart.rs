@@ -50,12 +50,18 @@ struct Readiness {
 pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
     let node = operate::node(args);
     let patience = args.get_one::<Duration>("wait").copied();
+    let patience = patience.unwrap_or_default();
     let started = Instant::now();
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let client = loop {
+        // The only bootstrap server may be the node that was restarted last.
+        match connect_to(addresses, ClientOptions::default()).await {
+            Err(_) if started.elapsed() + POLL < patience => tokio::time::sleep(POLL).await,
+            connected => break connected?,
+        }
+    };
     let mut readiness = check(&client, node).await?;
     while !readiness.blockers.is_empty() {
-        let left = patience.unwrap_or_default();
-        let left = left.saturating_sub(started.elapsed());
+        let left = patience.saturating_sub(started.elapsed());
         let again = async {
             tokio::time::sleep(POLL).await;
             check(&client, node).await

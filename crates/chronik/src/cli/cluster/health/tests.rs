@@ -127,6 +127,26 @@ fn three_nodes_with_everything_are_healthy() {
 }
 
 #[test]
+fn a_voter_that_is_down_uses_up_the_tolerance_and_too_few_voters_are_only_a_warning() {
+    let summary = |overview: &Overview| {
+        let voters = super::super::quorum::Voters::of(overview).unwrap();
+        (voters.text(), Health::of(overview).warnings.len())
+    };
+    let mut overview = healthy();
+    let expected = "3 voters, tolerates 1 failure";
+    assert_eq!(summary(&overview), (expected.to_owned(), 0));
+    fence(&mut overview, 3);
+    let expected = "3 voters, 1 down, tolerates 0 failures";
+    assert_eq!(summary(&overview), (expected.to_owned(), 0));
+
+    let mut overview = healthy();
+    overview.quorum.as_mut().unwrap().replicas[2].voter = false;
+    let expected = "2 voters, tolerates 0 failures";
+    assert_eq!(summary(&overview), (expected.to_owned(), 1));
+    assert!(Health::of(&overview).is_good());
+}
+
+#[test]
 fn a_node_that_is_gone_is_named_at_each_partition_that_misses_it() {
     check(
         |overview| {

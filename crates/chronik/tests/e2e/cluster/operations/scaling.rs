@@ -1,10 +1,11 @@
 //! Nodes are added and removed while a producer and a consumer group run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_client::{Client, ClientOptions};
-use chronik_verify::Workload;
+use chronik_client::{Client, ClientOptions, Producer, ProducerOptions};
 use chronik_verify::group::{Consumer, Group, Member};
+use chronik_verify::{Workload, Writer};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -13,6 +14,12 @@ use crate::cluster::load::{TOPIC, hasty};
 use crate::cluster::{in_time, pause, workload};
 
 const PARTITIONS: u8 = 4;
+/// Slow enough that five unoptimised nodes leave CPU time for the commands.
+const WRITER: Writer = Writer {
+    process: 1,
+    interval: Duration::from_millis(20),
+    value_bytes_max: 0,
+};
 /// The exit code of a node that was removed.
 const REMOVED: Option<i32> = Some(7);
 
@@ -30,7 +37,12 @@ impl Clients {
         fleet.ok(&format!("topic create {TOPIC} --partitions {PARTITIONS}"));
         let workload = Workload::new(TOPIC, PARTITIONS.into());
         let stop = watch::Sender::new(false);
-        let writer = workload::write(client(fleet).await, workload.clone(), stop.subscribe());
+        let producer = Producer::new(client(fleet).await, ProducerOptions::default()).await;
+        let (written, stopped) = (workload.clone(), stop.subscribe());
+        let writer = async move {
+            let errors = written.write(producer.unwrap(), WRITER, stopped).await;
+            assert!(errors.is_empty(), "{errors:#?}");
+        };
         let group = Group::new("readers", TOPIC, PARTITIONS);
         let consumer = Consumer {
             client: client(fleet).await,
@@ -130,8 +142,9 @@ async fn s07_nodes_are_added_drained_replaced_and_removed_while_clients_run() {
     assert_eq!(fleet.healthy()["metadata"]["failures_tolerated"], 1);
     assert!(fleet.is_balanced(TOPIC).await);
 
+    fleet.spawn(controller);
+    fleet.spawn(dead);
     for removed in [controller, dead] {
-        fleet.spawn(removed);
         assert_eq!(fleet.take(removed).ended(), REMOVED, "node {removed}");
         fleet.ok(&format!("cluster remove-node {removed} --wait"));
     }
