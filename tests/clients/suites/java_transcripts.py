@@ -15,6 +15,9 @@ to a shell. Ids, times, addresses and spaces are made alike. `start WORD COMMAND
 goes on when it has said the word; `until WORD COMMAND` calls it again and again until its answer has the word. Expected text
 is written by `cargo xtask clients --against-kafka --record`, that of `transcripts/three/`, which is for three nodes, with
 `--cluster` too.
+
+`FOLLOWER_ID`, `FOLLOWER_DIRECTORY` and `FOLLOWER_CONFIG` stand for a voter that does not lead the metadata quorum: its node id,
+its directory id, and a file that describes it to `kafka-metadata-quorum add-controller`.
 """
 import difflib
 import glob
@@ -86,6 +89,7 @@ class Session:
         self.run = uuid.uuid4().hex[:8]
         self.file = context.path("given")
         self.started = None
+        self.follower = {}
         self.java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
                      "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", f"{context.kafka_libs}/*"]
         self.program = subprocess.Popen(
@@ -126,6 +130,10 @@ class Session:
     def say(self, command, stdin):
         """What a line of a transcript has for an answer."""
         command, _, shell = command.replace("@", self.run).partition(" | ")
+        if "FOLLOWER_" in command:
+            self.follower = self.follower or self.find_follower()
+        for word, value in self.follower.items():
+            command, shell = command.replace(word, value), shell.replace(word, value)
         words, stdin = shlex.split(command), stdin.replace("@", self.run)
         if "FILE" in words:
             with open(self.file, "w") as file:
@@ -144,6 +152,22 @@ class Session:
                                   env={**os.environ, "LC_ALL": "C"}, check=False).stdout.decode()
         lines = [line for line in said.splitlines() if line.strip()] + [f"[{code}]"] * (code != 0)
         return "".join(f"  {line}\n" for line in lines)
+
+    def find_follower(self) -> dict[str, str]:
+        """The values of the FOLLOWER words."""
+        status, _ = self.call(["kafka-metadata-quorum", "describe", "--status"], "")
+        fields = {name: value.strip() for name, _, value in (line.partition(":") for line in status.splitlines())}
+        voter = next(voter for voter in json.loads(fields["CurrentVoters"]) if voter["id"] != int(fields["LeaderId"]))
+        listener = voter["endpoints"][0]
+        name, folder = listener.partition(":")[0], self.context.path("follower")
+        os.mkdir(folder)
+        with open(f"{folder}/meta.properties", "w") as file:
+            file.write(f"version=1\ncluster.id={fields['ClusterId']}\nnode.id={voter['id']}\ndirectory.id={voter['directoryId']}\n")
+        with open(f"{folder}/server.properties", "w") as file:
+            file.write(f"process.roles=controller\nnode.id={voter['id']}\nlog.dirs={folder}\nlisteners={listener}\n"
+                       f"controller.listener.names={name}\nlistener.security.protocol.map={name}:PLAINTEXT\n")
+        return {"FOLLOWER_ID": str(voter["id"]), "FOLLOWER_DIRECTORY": voter["directoryId"],
+                "FOLLOWER_CONFIG": f"{folder}/server.properties"}
 
     def whole(self, words):
         """The class of a tool, and its arguments."""
@@ -191,6 +215,8 @@ class Session:
 
     def alike(self, text):
         text = text.replace(self.run, "@").replace(self.context.bootstrap, "HOST:PORT").replace(self.file, "FILE")
+        if self.follower:
+            text = text.replace(self.follower["FOLLOWER_DIRECTORY"], "FOLLOWER_DIRECTORY")
         for pattern, word in ALIKE:
             text = re.sub(pattern, word, text, flags=re.MULTILINE)
         return text
