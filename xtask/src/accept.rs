@@ -10,8 +10,8 @@ mod upgrade;
 pub(crate) use compare::{Compare, run_compare};
 
 use crate::process::{
-    build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end, succeeds, tail,
-    target,
+    PACKAGES, build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end,
+    succeeds, tail, target,
 };
 use crate::{kafka, rdkafka};
 use clap::builder::PossibleValuesParser;
@@ -29,6 +29,8 @@ const UPGRADE_STEP_MAX: Duration = Duration::from_secs(1800);
 
 /// The run that starts other clients and another system, and cuts links.
 const CLUSTER: &str = "cluster";
+/// The parts that `--quick` runs unless others are named.
+const QUICK_PARTS: [&str; 3] = ["cut", "resize", "rebalance"];
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -47,12 +49,19 @@ pub(crate) struct Args {
     /// For `upgrade`: start from this binary instead of building the old commit
     #[arg(long, value_name = "PATH", conflicts_with = "against_kafka")]
     old_binary: Option<PathBuf>,
+    /// For `cluster`: silent failover, resizing and rebalancing at full size, without Kafka or a page
+    #[arg(long, conflicts_with_all = ["again", "against_kafka", "old_binary"])]
+    quick: bool,
+    /// With --quick: measure this binary instead of building the release binary
+    #[arg(long, value_name = "PATH", requires = "quick")]
+    binary: Option<PathBuf>,
 }
 
 /// For a person: progress goes to standard error. An error when a target is missed.
 pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
     let mut runs = match args.name.as_str() {
         _ if args.against_kafka => on_kafka(args)?,
+        _ if args.quick => quick(args)?,
         UPGRADE => upgrade_shown(args.old_binary.as_deref())?,
         _ if args.old_binary.is_some() => return Err("--old-binary is for `upgrade`".to_owned()),
         COMPARE => return run_compare(&Compare::of(&args.only)),
@@ -74,6 +83,35 @@ fn long(args: &Args) -> Result<Command, String> {
     write_results(&mut runs, &args.name, None);
     if args.again {
         runs.arg("--again");
+    }
+    Ok(runs)
+}
+
+/// The load comes from librdkafka, so the `accept` program itself need not be optimised.
+fn quick(args: &Args) -> Result<Command, String> {
+    if args.name != CLUSTER {
+        return Err(format!("--quick is for `{CLUSTER}`"));
+    }
+    let binary = match &args.binary {
+        Some(path) => path
+            .canonicalize()
+            .map_err(|e| format!("{}: {e}", path.display()))?,
+        None => {
+            run_shown_to_end(&mut cargo([
+                "build",
+                "--release",
+                "--locked",
+                "-p",
+                "chronik",
+            ]))?;
+            built("release", "chronik")
+        }
+    };
+    run_shown_to_end(cargo(["build", "--locked", "--bin=accept"]).args(PACKAGES))?;
+    let mut runs = runs(CLUSTER, "debug", Some(binary), "work", librdkafka(CLUSTER))?;
+    runs.arg("--quick");
+    if args.only.is_empty() {
+        runs.args(QUICK_PARTS.iter().flat_map(|part| ["--only", part]));
     }
     Ok(runs)
 }

@@ -3,6 +3,7 @@
 //! What a node is started with is all that differs between Chronik and Kafka. Whether it is ready is
 //! asked over sockets, like everything else. Each node's log stays in the run's folder.
 
+mod elastic;
 mod view;
 
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use tempfile::TempDir;
 use crate::load::connect;
 use crate::setup::NODE_TIMEOUT;
 use crate::{Failure, Setup, kafka};
+pub(crate) use elastic::Elastic;
 pub(crate) use view::{Led, Phase, View, Watched, watch_over};
 
 /// The nodes' ids.

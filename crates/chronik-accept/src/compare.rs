@@ -32,8 +32,9 @@ pub const NAME: &str = "compare";
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Options of the run `compare`")]
 pub struct Options {
+    /// Fewer repetitions. For `cluster` also: exact targets, but no Kafka and no page
     #[arg(long)]
-    quick: bool,
+    pub quick: bool,
     #[arg(long)]
     pairs: Option<usize>,
     #[arg(long)]

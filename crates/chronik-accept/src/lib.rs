@@ -11,6 +11,7 @@
 
 mod batches;
 pub mod chaos;
+mod cli;
 mod cluster;
 mod committed;
 pub mod compare;

@@ -60,6 +60,7 @@ impl Librdkafka {
 pub(crate) struct Acknowledged {
     pub(crate) number: u64,
     pub(crate) offset: u64,
+    pub(crate) sent: Instant,
     pub(crate) at: Instant,
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct Heard {
     ended: bool,
 }
 
-/// A producer that sends a record of 12 bytes every 5 ms to one partition.
+/// An idempotent producer that reports the result of every record.
 #[derive(Debug)]
 pub(crate) struct Sender {
     child: Child,
@@ -82,7 +83,8 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Starts it; `stream` is in its records. Further options are the program's.
+    /// Sends a record of 12 bytes every 5 ms to one partition; `stream` is in its records. Further
+    /// options are the program's.
     pub(crate) fn start(
         program: &Librdkafka,
         bootstrap: &str,
@@ -93,7 +95,12 @@ impl Sender {
         let (partition, stream) = (partition.to_string(), stream.to_string());
         let place = ["--topic", topic, "--partition", &partition];
         let words = ["steady", "--bootstrap", bootstrap, "--stream", &stream];
-        let (child, stdin, lines) = program.spawn(&[&words[..], &place, further].concat())?;
+        Self::spawn(program, &[&words[..], &place, further].concat())
+    }
+
+    /// Starts any command of the program that prints a line for each record.
+    pub(crate) fn spawn(program: &Librdkafka, words: &[&str]) -> Result<Self, Failure> {
+        let (child, stdin, lines) = program.spawn(words)?;
         let (sender, heard) = watch::channel(Heard::default());
         std::thread::spawn(move || {
             let mut began = Instant::now();
@@ -115,7 +122,16 @@ impl Sender {
 
     /// Waits until so many more records are acknowledged.
     pub(crate) async fn progress(&mut self, more: usize) -> Result<(), Failure> {
-        let wanted = self.heard.borrow().acknowledged.len() + more;
+        self.reach(self.acknowledged() + more).await
+    }
+
+    /// The records that are acknowledged so far.
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.heard.borrow().acknowledged.len()
+    }
+
+    /// Waits until so many records are acknowledged in all.
+    pub(crate) async fn reach(&mut self, wanted: usize) -> Result<(), Failure> {
         let enough = |heard: &Heard| heard.ended || heard.acknowledged.len() >= wanted;
         let reached = self.until(enough).await?;
         match reached {
@@ -159,10 +175,15 @@ impl Heard {
     fn take(&mut self, began: Instant, line: &str) {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
         let number = |at: usize| words.get(at).and_then(|word| word.parse().ok());
-        match (words[0], number(1), number(2), number(4)) {
-            ("acked", Some(number), Some(offset), Some(micros)) => {
-                let at = began + Duration::from_micros(micros);
-                self.acknowledged.push(Acknowledged { number, offset, at });
+        let time = |at: usize| number(at).map(|micros| began + Duration::from_micros(micros));
+        match (words[0], number(1), number(2), time(3).zip(time(4))) {
+            ("acked", Some(number), Some(offset), Some((sent, at))) => {
+                self.acknowledged.push(Acknowledged {
+                    number,
+                    offset,
+                    sent,
+                    at,
+                });
             }
             (_, number, ..) => self.failed.push((number.unwrap_or(0), line.to_owned())),
         }
@@ -174,6 +195,15 @@ impl Heard {
         let within = pairs.filter(|pair| from <= pair[1].at && pair[1].at <= to);
         let gaps = within.map(|pair| pair[1].at.saturating_duration_since(pair[0].at));
         gaps.max().unwrap_or_default()
+    }
+
+    /// The latencies of the records that were sent in between.
+    pub(crate) fn latencies(&self, from: Instant, to: Instant) -> Vec<Duration> {
+        let all = self.acknowledged.iter();
+        let within = all.filter(|record| (from..to).contains(&record.sent));
+        within
+            .map(|record| record.at.saturating_duration_since(record.sent))
+            .collect()
     }
 }
 
@@ -190,6 +220,8 @@ pub(crate) struct Follower {
 pub(crate) struct Followed {
     /// Different records.
     pub(crate) records: usize,
+    /// All records, with those that it read again after it rejoined its group.
+    pub(crate) polled: usize,
     /// How often it was told of lost connections, which librdkafka makes anew by itself.
     pub(crate) disconnects: usize,
     /// What else a program would have been told.
@@ -259,6 +291,11 @@ mod tests {
             Duration::from_millis(384)
         );
         assert_eq!(heard.gap(after(910), after(1000)), Duration::ZERO);
+        assert_eq!(
+            heard.latencies(began, after(1))[2],
+            Duration::from_millis(515)
+        );
+        assert!(heard.latencies(after(1), after(1000)).is_empty());
         heard.take(began, "failed 5 Local: Message timed out");
         assert_eq!((heard.acknowledged.len(), heard.failed.len()), (5, 1));
         assert_eq!(heard.failed[0].0, 5);

@@ -65,6 +65,8 @@ pub struct Setup {
     pub own_network: bool,
     /// Whether a missing tool or right is a failure instead of a skip, as in CI.
     pub strict: bool,
+    /// Whether the long form leaves Kafka out and repeats a fault less often.
+    pub quick: bool,
 }
 
 impl Setup {
@@ -131,6 +133,7 @@ impl Setup {
             against_kafka: false,
             own_network: false,
             strict,
+            quick: false,
         }
     }
 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use chronik_accept::{
-    Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, compare, page,
+    Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, Verdict, compare, page,
 };
 use clap::Parser;
 
@@ -34,10 +34,10 @@ struct Args {
     #[arg(long, default_value = "unknown")]
     commit: String,
     /// Folder with the results of parts that were run before
-    #[arg(long, required_unless_present = "short")]
+    #[arg(long, required_unless_present_any = ["short", "quick"])]
     results: Option<PathBuf>,
     /// The page to write
-    #[arg(long, required_unless_present = "short")]
+    #[arg(long, required_unless_present_any = ["short", "quick"])]
     page: Option<PathBuf>,
     /// The program in tests/clients/rdkafka
     #[arg(long, value_name = "PROGRAM")]
@@ -86,6 +86,7 @@ fn main() -> ExitCode {
         against_kafka: args.against_kafka,
         own_network: args.own_network,
         strict: args.strict,
+        quick: args.compare.quick,
     };
     if let Err(reason) = setup.clean().and_then(|()| setup.raise_loopback()) {
         eprintln!("{reason}");
@@ -134,11 +135,18 @@ fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
 
 /// Runs the parts like tests; true if all passed.
 fn short(args: &Args, run: &Run, setup: &Setup) -> bool {
-    println!("short form: times and sizes may be up to {SLACK} times their targets");
+    let size = if args.compare.quick {
+        Size::Long
+    } else {
+        Size::Short
+    };
+    if size == Size::Short {
+        println!("short form: times and sizes may be up to {SLACK} times their targets");
+    }
     let begun = Instant::now();
     let (mut passed, mut failed) = (0, 0);
     for part in chosen(args, run) {
-        let result = carry_out(part, setup, Size::Short);
+        let result = carry_out(part, setup, size);
         let met = result.as_ref().is_ok_and(Outcome::is_met);
         let word = if met { "ok" } else { "FAILED" };
         println!("test accept::{} ... {word}", part.name);
@@ -159,7 +167,12 @@ fn short(args: &Args, run: &Run, setup: &Setup) -> bool {
 
 fn tell_short(part: &Part, outcome: &Outcome) {
     for row in &outcome.rows {
-        println!("    {}: {} [{}]", row.what, row.measured, row.target);
+        let target = match row.verdict {
+            Verdict::Met => format!(" [met: {}]", row.target),
+            Verdict::Missed => format!(" [MISSED: {}]", row.target),
+            Verdict::Figure | Verdict::Skipped => String::new(),
+        };
+        println!("    {}: {}{target}", row.what, row.measured);
     }
     if outcome.has_skips() {
         println!("skipped suite accept: {}", part.name);

@@ -3,7 +3,7 @@
 //! Gaps are what librdkafka sees with its own defaults, but for a silent node: the longest time between
 //! two acknowledgements of a producer that sends to one partition every 5 ms. After each run with a
 //! failure everything that was acknowledged is read back, with our client, and the history is checked.
-//! In the long form every part is carried out with three nodes of a real Kafka too.
+//! In the long form every part but `resize` and `rebalance` runs on three nodes of a real Kafka too.
 
 mod anywhere;
 mod beside;
@@ -13,7 +13,10 @@ mod cut;
 mod failover;
 mod fault;
 mod form;
+mod rebalance;
+mod resize;
 mod rolling;
+mod spread;
 mod thousand;
 mod views;
 
@@ -25,8 +28,8 @@ use chronik_verify::workload::value;
 use super::Part;
 use crate::cluster::NODES;
 use crate::judge::Judgement;
-use crate::librdkafka::Heard;
-use crate::{Failure, Outcome};
+use crate::librdkafka::{Heard, Librdkafka};
+use crate::{Failure, Outcome, Setup};
 use beside::Beside;
 
 /// What the rows of the page have in common.
@@ -68,6 +71,16 @@ pub(super) const PARTS: &[Part] = &[
         run: rolling::run,
     },
     Part {
+        name: "resize",
+        about: "from one node to five and back under load, by commands alone",
+        run: resize::run,
+    },
+    Part {
+        name: "rebalance",
+        about: "a thousand partitions are rebalanced onto a fourth node under load",
+        run: rebalance::run,
+    },
+    Part {
         name: "thousand",
         about: "a thousand partitions in one call",
         run: thousand::run,
@@ -88,6 +101,23 @@ pub(super) const PARTS: &[Part] = &[
         run: cost::run,
     },
 ];
+
+/// The client for a part that uses Chronik's own commands; `None`, with a row, if the part cannot run.
+fn client_for_operations(
+    setup: &Setup,
+    part: &str,
+    outcome: &mut Outcome,
+) -> Result<Option<Librdkafka>, Failure> {
+    if setup.against_kafka {
+        outcome.figure(part, "Kafka does not have these commands");
+        return Ok(None);
+    }
+    let client = Librdkafka::of(setup);
+    if client.is_none() {
+        outcome.skip(setup, part, "librdkafka is not built")?;
+    }
+    Ok(client)
+}
 
 /// A node beside this one.
 fn another_than(node: i32) -> i32 {

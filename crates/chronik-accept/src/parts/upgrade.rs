@@ -3,9 +3,10 @@
 //! Each node is stopped with SIGTERM and started again with the new binary on the same directory.
 //! After every step the cluster must acknowledge writes to all partitions, accept commits and create
 //! a topic. Preferred leaders are restored first, so that in a mixed cluster each version both leads
-//! and follows the other. At the end everything is read back and the history is checked.
-//!
-//! Absent: downgrades, and raising feature levels after the upgrade.
+//! and follows the other. Then the feature level is finalised: see [`finalise`]. At the end
+//! everything is read back and the history is checked.
+
+mod finalise;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -68,8 +69,19 @@ async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
 
     let mut outcome = Outcome::default();
     let mut topics = Topics::new();
-    let rolled = roll(setup, &mut cluster, &clients, &mut topics, &mut outcome).await;
-    rolled.map_err(|failure| {
+    let rolled = async {
+        roll(setup, &mut cluster, &clients, &mut topics, &mut outcome).await?;
+        finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
+        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome)?;
+        // Before the drain, which changes replicas.
+        let what = format!("ids, replicas and configs of {} topics", topics.len());
+        judge_unchanged(&mut outcome, &what, &changed(&client, &topics).await);
+        let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
+        finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        Ok::<_, Failure>(spare)
+    };
+    let _spare = rolled.await.map_err(|failure| {
         // The checker cannot judge a history whose sends are still in flight.
         let violation = clients.workload.recorder.take().1.into_iter().next();
         let violation = violation.map(|first| format!("; first violation: {first}"));
@@ -94,8 +106,6 @@ async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let found = client.group_offsets(IDLE_GROUP).await?;
     lost.extend((found != idle).then(|| format!("{IDLE_GROUP} has {found:?}, not {idle:?}")));
     judge_unchanged(&mut outcome, "committed offsets of 2 groups", &lost);
-    let what = format!("ids, replicas and configs of {} topics", topics.len());
-    judge_unchanged(&mut outcome, &what, &changed(&client, &topics).await);
     Ok(outcome)
 }
 

@@ -1,7 +1,7 @@
 //! Tests and loads made with librdkafka through the `rdkafka` crate, and the floor of produce.
 //!
 //! `roundtrip` is a client suite; `produce`, `consume` and `latency` load a broker and print one
-//! line of JSON; `steady` and `follow` show what a client sees while nodes come and go;
+//! line of JSON; `steady`, `paced` and `follow` show what a client sees while nodes come and go;
 //! `bare-receive` and `bare-send` are what a produce costs without a broker.
 //! `cargo xtask clients`, `compare` and `accept` run it. Consumers are assigned by hand, so that only
 //! `follow` needs a group coordinator, though librdkafka always wants a group's name.
@@ -13,6 +13,7 @@ mod compacted;
 mod follow;
 mod latency;
 mod load;
+mod paced;
 mod roundtrip;
 mod steady;
 
@@ -29,6 +30,8 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   compacted    --bootstrap H:P --topic T --records N --keys N
   steady       --bootstrap H:P --topic T --partition N [--every-ms 5] [--stream 1]
                [--socket-timeout-ms 60000]
+  paced        --bootstrap H:P --topic T --partitions N [--first 0] [--size 10000]
+               [--every-ms 1]
   follow       --bootstrap H:P --topic T --group G
   configure    --bootstrap H:P --topic T [--config KEY=VALUE]...
   delete       --bootstrap H:P --topic T
@@ -48,6 +51,7 @@ fn main() -> ExitCode {
         "latency" => latency::run(args),
         "compacted" => compacted::read(args),
         "steady" => steady::run(args),
+        "paced" => paced::run(args),
         "follow" => follow::run(args),
         "configure" => client::configure(args),
         "delete" => client::delete(args),

@@ -18,16 +18,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// After the input's end, for what is still under way.
-const FLUSH_MAX: Duration = Duration::from_secs(120);
+pub(crate) const FLUSH_MAX: Duration = Duration::from_secs(120);
 
-struct Tell {
-    began: Instant,
+pub(crate) struct Tell {
+    pub(crate) began: Instant,
 }
 
 /// What is remembered of a record until it is acknowledged.
-struct Sent {
-    number: u64,
-    at: Duration,
+pub(crate) struct Sent {
+    pub(crate) number: u64,
+    pub(crate) at: Duration,
 }
 
 impl ClientContext for Tell {

@@ -21,8 +21,12 @@ impl<'a> Beside<'a> {
         Self { setup, size }
     }
 
+    fn wants_kafka(self) -> bool {
+        self.size == Size::Long && !self.setup.quick
+    }
+
     fn has_kafka(self) -> bool {
-        self.size == Size::Long && self.setup.kafka.is_some()
+        self.wants_kafka() && self.setup.kafka.is_some()
     }
 
     /// Whose turn it is in each run, and the number of that run among theirs, from 1.
@@ -85,7 +89,7 @@ impl<'a> Beside<'a> {
     /// missing.
     fn what(self, outcome: &mut Outcome, runs: usize) -> Result<Option<String>, Failure> {
         const SAME: &str = "the same with Kafka";
-        if self.size == Size::Short {
+        if !self.wants_kafka() {
             return Ok(None);
         }
         if runs == 0 {

@@ -33,7 +33,7 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         false => Cluster::of(setup, system, "cut"),
     };
     let mut clusters = beside.clusters(make).await?;
-    let runs = size.pick(20, 1);
+    let runs = size.pick(if setup.quick { 8 } else { 20 }, 1);
     let (mut gaps, mut judgements) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     for (system, run) in beside.turns([runs, 3]) {
         let at = system as usize;
@@ -50,7 +50,7 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     };
     outcome.judge(
         format!(
-            "gap after a partition's leader fell silent ({how}), for a producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
+            "gap after a partition's leader fell silent ({how}; every other one is also the controller), for a producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
         ),
         "below 3 s",
         ours.told(95),

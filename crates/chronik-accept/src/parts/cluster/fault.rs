@@ -29,7 +29,7 @@ pub(super) enum Fault {
     Leader,
     /// `kill -9` of a leader that is the controller too.
     LeaderAndController,
-    /// Nobody hears of the leader any more.
+    /// The leader stops responding. In odd runs it is the controller too.
     Silence,
 }
 
@@ -51,14 +51,11 @@ impl Fault {
         let topic = &format!("{self:?}-{run}");
         cluster.create(topic, PARTITIONS).await?;
         let views = cluster.whole().await?;
-        let controller = match self {
-            Self::Leader | Self::LeaderAndController => Some(cluster.controller().await?),
-            Self::Silence => None,
-        };
+        let controller = Some(cluster.controller().await?);
         let fits = |leader: Option<i32>| match self {
             Self::Leader => leader != controller,
             Self::LeaderAndController => leader == controller,
-            Self::Silence => true,
+            Self::Silence => (leader == controller) == (run % 2 == 1),
         };
         let led = (0..PARTITIONS).map(|at| (at, views[0].leader(topic, at)));
         let found = led

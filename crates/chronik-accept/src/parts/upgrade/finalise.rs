@@ -1,0 +1,243 @@
+//! The second half of the upgrade test, under the same load: all nodes run the new binary, and the
+//! feature level is still the old one.
+//!
+//! ```text
+//! a node goes back and forward ─► `cluster upgrade` ─► the old binary cannot register
+//!                                  ─► a drain ─► the old binary does not start
+//! ```
+
+use std::path::Path;
+
+use chronik_client::Connection;
+use chronik_protocol::generated::UpdateFeaturesRequest;
+use chronik_protocol::generated::update_features_request::FeatureUpdateKey;
+use chronik_testkit::{Launcher, Node, Reserved};
+use chronik_types::{ChronikVersion, NodeId};
+use tempfile::TempDir;
+
+use super::{Clients, restore_leaders};
+use crate::cli::Cli;
+use crate::cluster::{Cluster, NODES, index};
+use crate::load::connect;
+use crate::setup::NODE_TIMEOUT;
+use crate::{Failure, Outcome, Setup};
+
+const OLD_LEVEL: i16 = 1;
+const UPDATE_FEATURES: i16 = 2;
+
+/// The node that is drained, and on which the old binary is tried afterwards.
+const DRAINED: i32 = 1;
+
+const OPERATIONS: [&str; 7] = [
+    "cluster drain 1",
+    "cluster remove-node 1",
+    "cluster remove-voter 1",
+    "cluster maintenance 1 on",
+    "cluster rebalance",
+    "cluster reassign upgrade --partition 0 --replicas 1,2",
+    "topic alter upgrade --replication-factor 2",
+];
+
+/// The fourth node, which takes the replicas of the drained one.
+pub(super) struct Spare {
+    _node: Node,
+    _internal: Reserved,
+    _folder: TempDir,
+}
+
+/// Runs the old binary again on the controller, whose metadata log the new binary has written last.
+pub(super) async fn go_back(
+    setup: &Setup,
+    old: &Path,
+    cluster: &mut Cluster,
+    clients: &Clients,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let all = cli(setup, cluster);
+    for operation in OPERATIONS {
+        judge_refusal(
+            outcome,
+            operation,
+            &all.refusal(operation)?,
+            "chronik cluster upgrade",
+        );
+    }
+    let id = cluster.controller().await?;
+    restart(setup, cluster, id, old)?;
+    restore_leaders(cluster, &connect(&cluster.bootstrap()).await?).await?;
+    let phase = format!("node {id} back on the old binary");
+    clients.check_progress(&phase, outcome).await?;
+
+    let upgraded = cluster.address(if id == 1 { 2 } else { 1 }).to_owned();
+    check_held_back(&all, &upgraded, id, "runs the old binary", outcome).await?;
+    cluster.terminate(id)?;
+    check_held_back(&all, &upgraded, id, "is stopped after that", outcome).await?;
+    start(setup, cluster, id, setup.chronik())
+}
+
+/// Both the command and the controller must refuse the new level.
+async fn check_held_back(
+    cli: &Cli<'_>,
+    upgraded: &str,
+    id: i32,
+    state: &str,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let what = format!("cluster upgrade while node {id} {state}");
+    let held_back = format!("held back by node {id}");
+    judge_refusal(outcome, &what, &cli.refusal("cluster upgrade")?, &held_back);
+    let request = UpdateFeaturesRequest {
+        timeout_ms: 30_000,
+        feature_updates: vec![FeatureUpdateKey {
+            feature: ChronikVersion::NAME.into(),
+            max_version_level: OLD_LEVEL + 1,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let connection = Connection::connect(upgraded).await?;
+    let response = connection.call(&request, UPDATE_FEATURES).await?;
+    let message = response.error_message.as_deref().unwrap_or("accepted");
+    let what = format!("UpdateFeatures while node {id} {state}");
+    judge_refusal(outcome, &what, message, &format!("{id} only supports"));
+    Ok(())
+}
+
+pub(super) async fn raise_level(
+    setup: &Setup,
+    cluster: &Cluster,
+    clients: &Clients,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let raised = cli(setup, cluster).json("cluster upgrade")?;
+    let (before, after) = (&raised["level_before"], &raised["level"]);
+    outcome.judge(
+        "cluster upgrade with every node on the new binary",
+        "raises the level, which nothing has changed before",
+        format!("from {before} to {after}"),
+        *before == OLD_LEVEL
+            && after.as_i64() > before.as_i64()
+            && *after == raised["level_newest"],
+    );
+    clients.check_progress("the level finalised", outcome).await
+}
+
+pub(super) async fn drain(
+    setup: &Setup,
+    cluster: &Cluster,
+    clients: &Clients,
+    outcome: &mut Outcome,
+) -> Result<Spare, Failure> {
+    let (folder, internal) = (setup.folder("upgrade-spare")?, Reserved::new()?);
+    let mut launcher = Launcher::new(setup.chronik(), folder.path());
+    launcher
+        .timeout(NODE_TIMEOUT)
+        .log_file(setup.work.join("logs/upgrade-4.log"));
+    launcher.args([
+        "--node-id",
+        "4",
+        "--join",
+        &cluster.nodes.addresses.internal[0],
+    ]);
+    launcher.args(["--internal-listen", &internal.address.to_string()]);
+    let node = launcher.start()?;
+    let cli = cli(setup, cluster);
+    cli.wait_healthy(NODES.len() + 1)?;
+    let plan = cli.complete(&format!("cluster drain {DRAINED}"))?;
+    let moves = plan["moves"].as_array().map_or(0, Vec::len);
+
+    let client = connect(&cluster.bootstrap()).await?;
+    let controller = cluster.address(cluster.controller().await?);
+    let topics = client.describe_replicas(Some(controller)).await?;
+    let partitions = topics.values().flat_map(|topic| topic.partitions.values());
+    let left = partitions
+        .filter(|p| p.replicas.contains(&NodeId::new(DRAINED)))
+        .count();
+    outcome.judge(
+        format!("cluster drain {DRAINED} after the upgrade"),
+        "moves every replica",
+        format!("{moves} moves, {left} replicas left"),
+        moves > 0 && left == 0,
+    );
+    clients.check_progress("a node drained", outcome).await?;
+    Ok(Spare {
+        _node: node,
+        _internal: internal,
+        _folder: folder,
+    })
+}
+
+/// While the metadata log has no record of the new level, the old binary starts. The controller must
+/// refuse to register it.
+pub(super) fn refuse_old_registration(
+    setup: &Setup,
+    old: &Path,
+    cluster: &mut Cluster,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let node = spawn_old(old, cluster)?;
+    let line = node.wait_for_line("features_unsupported")?;
+    let what = "the old binary right after the upgrade";
+    judge_refusal(
+        outcome,
+        what,
+        &line,
+        "run the version that the other nodes have",
+    );
+    node.kill()?;
+    start(setup, cluster, DRAINED, setup.chronik())
+}
+
+/// The old binary must exit with the reason, and leave the directory usable for the new one.
+pub(super) async fn refuse_old(
+    setup: &Setup,
+    old: &Path,
+    cluster: &mut Cluster,
+    clients: &Clients,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let mut node = spawn_old(old, cluster)?;
+    let status = node.wait_exit()?;
+    let last = node.log.lock().ok().and_then(|log| log.last().cloned());
+    let last = last.unwrap_or_default();
+    outcome.judge(
+        "the old binary after the drain",
+        "exits, and names its version as the reason",
+        format!("{status}: {last}"),
+        !status.success() && last.contains("not known to this version of Chronik"),
+    );
+    start(setup, cluster, DRAINED, setup.chronik())?;
+    clients
+        .check_progress("the old binary refused", outcome)
+        .await
+}
+
+fn spawn_old(old: &Path, cluster: &mut Cluster) -> Result<Node, Failure> {
+    cluster.terminate(DRAINED)?;
+    cluster.nodes.launcher_mut(index(DRAINED)).binary(old);
+    cluster.start(DRAINED)?;
+    Ok(cluster.nodes.take(index(DRAINED))?)
+}
+
+fn restart(setup: &Setup, cluster: &mut Cluster, id: i32, binary: &Path) -> Result<(), Failure> {
+    cluster.terminate(id)?;
+    start(setup, cluster, id, binary)
+}
+
+fn start(setup: &Setup, cluster: &mut Cluster, id: i32, binary: &Path) -> Result<(), Failure> {
+    cluster.nodes.launcher_mut(index(id)).binary(binary);
+    cluster.nodes.start(index(id))?;
+    cli(setup, cluster).wait_healthy(NODES.len()).map(drop)
+}
+
+fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
+    Cli {
+        binary: setup.chronik(),
+        bootstrap: cluster.bootstrap(),
+    }
+}
+
+fn judge_refusal(outcome: &mut Outcome, what: &str, message: &str, expected: &str) {
+    let target = format!("refused with \"{expected}\"");
+    outcome.judge(what, target, message, message.contains(expected));
+}
