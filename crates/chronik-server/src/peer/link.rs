@@ -2,8 +2,9 @@
 //!
 //! Messages go out in the order of the calls; answers are matched by their correlation ids. A
 //! connection that owes an answer and receives no byte for too long is broken: TCP alone would
-//! notice a cut network minutes after it is whole again. A slow link is not broken. What is lost with a connection is answered
-//! as interrupted; nothing is sent twice here.
+//! notice a cut network minutes after it is whole again. A slow link is not broken. A control
+//! request may rightly take long, so a silent control connection is probed with a request that does
+//! not. What is lost with a connection is answered as interrupted; nothing is sent twice here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,11 @@ use super::{Channel, PeerApiKey, frame};
 /// Messages that may wait to be sent on one connection.
 const OUTBOX: usize = 256;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How often a control connection that owes an answer is checked for received bytes. It is probed
+/// after one silent interval.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A probed connection is broken after this many silent intervals.
+const SILENT_INTERVALS_MAX: u32 = 6;
 
 /// The error for every request of a lost voter. Part of the protocol: the voter exits when it gets it.
 pub(crate) const LOST_VOTER: &str = "fenced: the metadata quorum was recovered without this voter";
@@ -131,10 +137,27 @@ async fn carry(
     let mut look = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two looks must not follow each other at once.
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut probe = tokio::time::interval(PROBE_INTERVAL);
+    probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut probed_bytes, mut silent_intervals) = (None, 0);
     loop {
-        tokio::select! {
+        let may_probe = channel == Channel::Control && !pending.lock().is_empty();
+        let (key, body) = tokio::select! {
             biased;
             _ = &mut reading => break,
+            _ = probe.tick(), if may_probe => {
+                let bytes = Some(received.get()).filter(|_| !pending.lock().is_empty());
+                let is_silent = std::mem::replace(&mut probed_bytes, bytes) == bytes;
+                silent_intervals = if is_silent && bytes.is_some() { silent_intervals + 1 } else { 0 };
+                match silent_intervals {
+                    1 => {}
+                    SILENT_INTERVALS_MAX.. => break,
+                    _ => continue,
+                }
+                // Every version answers this at once, if only with an error. The answer is dropped.
+                correlation = correlation.wrapping_add(1);
+                (PeerApiKey::DescribeQuorum, Bytes::new())
+            }
             _ = look.tick() => {
                 let oldest = pending.lock().keys().next().copied();
                 // Control answers come in any order: other bytes are no progress of the oldest.
@@ -144,6 +167,7 @@ async fn carry(
                     break;
                 }
                 seen = now;
+                continue;
             }
             message = inbox.recv() => {
                 let Some(message) = message else { break };
@@ -152,16 +176,16 @@ async fn carry(
                 }
                 correlation = correlation.wrapping_add(1);
                 pending.lock().insert(correlation, message.reply);
-                let key = message.key.code();
-                let written = frame::write_request(&mut writer, key, correlation, &message.body);
-                tokio::select! {
-                    biased;
-                    written = written => if written.is_err() {
-                        break;
-                    },
-                    () = until_silent(&sent, silence_max) => break,
-                }
+                (message.key, message.body)
             }
+        };
+        let written = frame::write_request(&mut writer, key.code(), correlation, &body);
+        tokio::select! {
+            biased;
+            written = written => if written.is_err() {
+                break;
+            },
+            () = until_silent(&sent, silence_max) => break,
         }
     }
     reading.abort();
@@ -237,6 +261,43 @@ mod tests {
         let (reply, answer) = oneshot::channel();
         assert!(outbox.send(Message { key, body, reply }).await.is_ok());
         answer.await.ok()?.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_decision_is_awaited_only_while_the_peer_answers_probes() {
+        for (answers_probes, seconds) in [(true, 60..=120), (false, 1..=10)] {
+            let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
+            let (reader, writer) = tokio::io::split(ours);
+            let (outbox, inbox) = mpsc::channel(1);
+            tokio::spawn(carry(
+                reader,
+                writer,
+                inbox,
+                Channel::Control,
+                Arc::default(),
+            ));
+            tokio::spawn(async move {
+                while let Ok(request) = frame::read_request(&mut theirs).await {
+                    if answers_probes && request.key != PeerApiKey::Submit.code() {
+                        let (correlation, result) = (request.correlation, Ok(Vec::new()));
+                        let reply = frame::Reply {
+                            correlation,
+                            result,
+                        };
+                        frame::write_answer(&mut theirs, &reply).await.unwrap();
+                    }
+                }
+            });
+            let (began, (reply, answer)) = (tokio::time::Instant::now(), oneshot::channel());
+            let (key, body) = (PeerApiKey::Submit, Bytes::new());
+            assert!(outbox.send(Message { key, body, reply }).await.is_ok());
+            assert!(answer.await.is_err());
+            assert!(
+                seconds.contains(&began.elapsed().as_secs()),
+                "{:?}",
+                began.elapsed()
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]
