@@ -180,8 +180,9 @@ impl<'a> Planner<'a> {
     /// Why a node has no room for a partition.
     fn lack_of_room(&self, index: Index, id: NodeId) -> Option<&'static str> {
         let node = &self.nodes[&id];
+        // A tenth stays free for the records that arrive while the moves run.
         let needed = node.incoming.saturating_add(self.partitions[index].bytes);
-        if node.is_disk_full || node.disk.is_some_and(|disk| needed > disk.usable) {
+        if node.is_disk_full || node.disk.is_some_and(|disk| needed > disk.usable / 10 * 9) {
             return Some("not enough free disk space");
         }
         (node.load.replicas as usize >= self.replicas_per_node_max)
@@ -200,7 +201,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The best node for a new replica: in the rack with the fewest replicas of the partition, then
-    /// with the fewest replicas of the topic, then with the fewest of all.
+    /// one that still has it, then with the fewest replicas of the topic, then with the fewest of all.
     fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
         let partition = &self.partitions[index];
         if partition.state.leader.is_none() {
@@ -213,7 +214,8 @@ impl<'a> Planner<'a> {
                 let node = &self.nodes[id];
                 let in_rack = self.in_rack_of(index, *id, replacing);
                 let load = (node.load.replicas, node.load.bytes);
-                (in_rack, node.count(partition.topic), load)
+                let must_copy = !partition.state.isr.contains(id);
+                (in_rack, must_copy, node.count(partition.topic), load)
             });
         best.ok_or_else(|| {
             let lacks = free().filter_map(|node| {

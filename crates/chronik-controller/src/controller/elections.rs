@@ -17,7 +17,7 @@ use crate::request::{ElectLeaders, ElectionType};
 use crate::response::{ApiError, BalancedLeaders, ItemResult, PartitionResults};
 
 /// The most leaderships one decision moves, as in Kafka.
-const MOVED_AT_ONCE: usize = 1000;
+pub(super) const MOVED_AT_ONCE: usize = 1000;
 
 /// Elects as an operator asks. Where he names no partitions, those that need no election are not in
 /// the answer.

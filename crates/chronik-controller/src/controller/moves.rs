@@ -33,6 +33,12 @@ pub(super) fn is_leaving(image: &MetadataImage, node: NodeId) -> bool {
     }
 }
 
+/// Whether a node is active and has room on its disk.
+pub(super) fn can_replicate(image: &MetadataImage, node: NodeId) -> bool {
+    let broker = image.broker(node);
+    broker.is_some_and(|broker| broker.is_active() && !broker.disk_full)
+}
+
 /// Finishes what is complete, and starts queued moves while fewer than `concurrent_max` copy data.
 pub(super) fn advance(
     controller: &Controller,
@@ -57,7 +63,8 @@ pub(super) fn advance(
             .any(|node| !state.former_replicas().contains(node));
         // A move that waits for a node takes no slot: it would hold up all others.
         let can_run = state.leader.is_some()
-            && new.all(|node| is_active(*node) || state.former_replicas().contains(node));
+            && new
+                .all(|node| can_replicate(image, *node) || state.former_replicas().contains(node));
         if state.target_replicas() != target {
             queued.extend(can_run.then_some((topic, id, state, target, copies)));
         } else if state.reassignment.is_some() {
@@ -146,11 +153,12 @@ pub(super) fn push_end(
 
 /// Ends a node's drain or removal. Replicas that have moved stay where they are.
 pub(super) fn undrain(
+    controller: &Controller,
     image: &MetadataImage,
     node: NodeId,
     records: &mut Vec<MetadataRecord>,
 ) -> Plan {
-    stop_draining(image, node, records);
+    stop_draining(controller, image, node, records);
     let is_meant = |topic: &TopicImage, id, state: &PartitionRegistration| {
         image.planned_move(topic.id, id).is_some_and(|planned| {
             planned.cause == MoveCause::Drain
@@ -161,23 +169,33 @@ pub(super) fn undrain(
     cancel_where(image, is_meant, records)
 }
 
-fn stop_draining(image: &MetadataImage, node: NodeId, records: &mut Vec<MetadataRecord>) {
+fn stop_draining(
+    controller: &Controller,
+    image: &MetadataImage,
+    node: NodeId,
+    records: &mut Vec<MetadataRecord>,
+) {
+    let before = image.node_intent(node);
+    // A removal that has asked for the vote and not got it yet leaves it with the node.
+    let keeps_vote = before.drain == Drain::Removing && controller.voters.contains(&node);
     let intent = NodeIntent {
         drain: Drain::Off,
-        ..image.node_intent(node)
+        vote: before.vote.filter(|_| !keeps_vote),
+        ..before
     };
     set_intent(image, node, intent, records);
 }
 
 /// Cancels the moves of the named partitions, or all moves together with the unfinished drains.
 pub(super) fn cancel(
+    controller: &Controller,
     image: &MetadataImage,
     topics: &[(String, Vec<PartitionId>)],
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Plan> {
     if topics.is_empty() {
         for node in image.draining_nodes().filter(|n| is_leaving(image, *n)) {
-            stop_draining(image, node, records);
+            stop_draining(controller, image, node, records);
         }
         return Ok(cancel_where(image, |_, _, _| true, records));
     }

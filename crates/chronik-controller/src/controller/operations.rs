@@ -10,7 +10,7 @@ use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId};
 use super::topics::check_replicas;
 use super::{Controller, election, elections, moves, voters};
 use crate::image::{MetadataImage, TopicImage};
-use crate::intent::{Drain, MoveCause, NodeIntent};
+use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::Planner;
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -70,7 +70,7 @@ fn decide(
         }
         Operation::Undrain(node) => {
             check_known(controller, image, *node)?;
-            return Ok(moves::undrain(image, *node, records));
+            return Ok(moves::undrain(controller, image, *node, records));
         }
         Operation::ContinueDrains => {
             let mut planner = planner();
@@ -81,34 +81,68 @@ fn decide(
             return set_replication_factor(image, planner(), topics, records);
         }
         Operation::Reassign(partitions) => return reassign(image, planner(), partitions, records),
-        Operation::Rebalance { dead } => {
-            check_idle(image)?;
-            let mut planner = planner();
-            let dead = dead.iter().copied().filter(|node| !image.is_active(*node));
-            planner.evacuate(&dead.collect::<Vec<_>>(), false);
-            planner.rebalance();
-            let (plan, queued) = planner.finish(MoveCause::Rebalance);
-            let moving: BTreeSet<_> = queued.iter().filter_map(partition_of).collect();
-            // A partition that moves gets its preferred leader when the move is complete.
-            elections::balance(image, records);
-            records.retain(|record| partition_of(record).is_none_or(|id| !moving.contains(&id)));
-            records.extend(queued);
-            return Ok(plan);
-        }
-        Operation::CancelMoves(topics) => return moves::cancel(image, topics, records),
+        Operation::Rebalance { dead } => return rebalance(image, planner(), dead, records),
+        Operation::CancelMoves(topics) => return moves::cancel(controller, image, topics, records),
     }
     Ok(Plan::default())
 }
 
-fn partition_of(record: &MetadataRecord) -> Option<(chronik_types::TopicId, PartitionId)> {
-    match record {
-        MetadataRecord::MovePlanned {
-            topic, partition, ..
+fn rebalance(
+    image: &MetadataImage,
+    mut planner: Planner<'_>,
+    dead: &[NodeId],
+    records: &mut Vec<MetadataRecord>,
+) -> ItemResult<Plan> {
+    let dead: Vec<_> = dead
+        .iter()
+        .copied()
+        .filter(|n| !image.is_active(*n))
+        .collect();
+    let idle = check_idle(image);
+    if dead.is_empty() {
+        idle.clone()?;
+    }
+    // Moves in progress may be waiting for a dead node, so it is replaced without waiting for them.
+    planner.evacuate(&dead, false);
+    if idle.is_ok() {
+        planner.rebalance();
+    }
+    let plan = queue(planner, MoveCause::Rebalance, records);
+    if idle.is_ok() {
+        elect_preferred(image, &plan, records);
+    }
+    Ok(plan)
+}
+
+/// Gives the partitions that do not move their preferred leaders: the first ones at once, the others as
+/// planned moves without a change of replicas, which complete in batches.
+fn elect_preferred(image: &MetadataImage, plan: &Plan, records: &mut Vec<MetadataRecord>) {
+    let moving: BTreeSet<_> = plan
+        .moves
+        .iter()
+        .map(|m| (m.topic.as_str(), m.partition))
+        .collect();
+    let (is_active, mut elected) = (|node| image.is_active(node), 0);
+    for topic in image.topics() {
+        let rules = election(image, &topic.name, &is_active, None);
+        for (partition, state) in topic.partitions() {
+            let stays =
+                state.leader.is_some() && !moving.contains(&(topic.name.as_str(), partition));
+            let Some(change) = rules.prefer(state).filter(|_| stays) else {
+                continue;
+            };
+            elected += 1;
+            if elected <= elections::MOVED_AT_ONCE {
+                moves::push_change(topic, partition, Some(change), records);
+                continue;
+            }
+            let (target, cause) = (state.replicas.clone(), MoveCause::Rebalance);
+            records.push(MetadataRecord::MovePlanned {
+                topic: topic.id,
+                partition,
+                planned: Some(PlannedMove { target, cause }),
+            });
         }
-        | MetadataRecord::PartitionChanged {
-            topic, partition, ..
-        } => Some((*topic, *partition)),
-        _ => None,
     }
 }
 
@@ -294,8 +328,8 @@ fn drain(
 ) -> ItemResult<Plan> {
     check_known(controller, image, node)?;
     let intent = image.node_intent(node);
-    // Other moves may be waiting for a node that is down, so such a node need not wait for them.
-    if intent.takes_replicas() && image.is_active(node) {
+    // Other moves may be waiting for a node that is down or full, so such a node need not wait for them.
+    if intent.takes_replicas() && moves::can_replicate(image, node) {
         check_idle(image)?;
     }
     let mut leaving: Vec<_> = image.draining_nodes().filter(|n| *n != node).collect();

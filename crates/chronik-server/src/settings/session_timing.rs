@@ -13,6 +13,9 @@ const TIMEOUT: &str = "broker.session.timeout.ms";
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(9);
 /// With the default session, a stalled broker is fenced after about [`LEGACY_TIMEOUT`].
 const STALL_MAX: Duration = Duration::from_secs(7);
+/// The controller may have the default session whatever this node's settings say, so without a set
+/// session timeout heartbeats are never further apart.
+const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// A default session outlasts the slowest controller election, which takes 15 round trips.
 const ROUND_TRIPS_PER_SESSION: u32 = 20;
 
@@ -42,7 +45,7 @@ impl SessionTiming {
             .max(round_trip * ROUND_TRIPS_PER_SESSION)
             .max(interval * 9 / 2);
         Ok(Self {
-            heartbeat_interval: interval,
+            heartbeat_interval: interval.min(INTERVAL_MAX),
             timeout,
             legacy_timeout: timeout.max(LEGACY_TIMEOUT),
             stall_max: (timeout / 2).max(STALL_MAX),
@@ -94,7 +97,7 @@ mod tests {
         let set = ("broker.session.timeout.ms", "3000");
         assert_eq!(timing(&[]), [200, 1500, 9000, 7000]);
         assert_eq!(timing(&[far]), [200, 5000, 9000, 7000]);
-        assert_eq!(timing(&[slow]), [2000, 9000, 9000, 7000]);
+        assert_eq!(timing(&[slow]), [500, 9000, 9000, 7000]);
         assert_eq!(timing(&[set, far]), [200, 3000, 3000, 1500]);
         assert_eq!(timing(&[set, slow]), [1000, 3000, 3000, 1500]);
     }

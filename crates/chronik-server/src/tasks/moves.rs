@@ -148,23 +148,27 @@ async fn rebalance(mut watch: Watch<'_>) {
             continue;
         }
         let dead = nodes.iter().filter(|(_, is_active)| !**is_active);
-        let dead = dead.map(|(node, _)| *node).collect();
+        let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
+        // While other moves run, the controller only replaces dead nodes.
+        let is_busy = image.planned_move_count() > 0;
+        if is_busy && dead.is_empty() {
+            watch.changed(None).await;
+            continue;
+        }
         let plan = node
             .operate(Operation::Rebalance { dead }, false, OPERATION_TIMEOUT_MS)
             .await;
-        if plan.refusal.is_some() {
-            // Another operation is in progress, or a node did not report.
-            clock.sleep_until(clock.now() + PLAN_RETRY).await;
-            continue;
-        }
-        auto.accepted(nodes);
-        if !plan.moves.is_empty() {
+        if plan.refusal.is_none() && !plan.moves.is_empty() {
             tracing::info!(
                 event = "auto_rebalance_started",
                 moves = plan.moves.len(),
                 unplaced = plan.unplaced.len(),
                 "rebalancing because the set of nodes has changed"
             );
+        }
+        match is_busy || plan.refusal.is_some() {
+            true => clock.sleep_until(clock.now() + PLAN_RETRY).await,
+            false => auto.accepted(nodes),
         }
     }
 }

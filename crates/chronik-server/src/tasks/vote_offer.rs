@@ -9,7 +9,7 @@ use chronik_types::ChronikVersion;
 use crate::broker::Broker;
 use crate::telemetry::health::Stage;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(500);
 const TIMEOUT_MS: i32 = 5_000;
 
 /// Runs for ever. It offers the vote at most once per process, so a recovery is not undone.
@@ -22,8 +22,10 @@ pub(crate) async fn run(node: Arc<Broker>) {
         let has_level = images.wait_for(|image| image.has_level(ChronikVersion::Operations));
         let has_level = has_level.await.is_ok();
         while has_level && is_undecided(&node) {
-            node.operate(Operation::OfferVote(me), false, TIMEOUT_MS)
-                .await;
+            if !would_weaken_quorum(&node) {
+                node.operate(Operation::OfferVote(me), false, TIMEOUT_MS)
+                    .await;
+            }
             clock.sleep_until(clock.now() + RETRY).await;
         }
     }
@@ -36,4 +38,11 @@ fn is_undecided(node: &Broker) -> bool {
     let intent = node.image().node_intent(me);
     let votes = node.quorum.voters().iter().any(|voter| voter.node_id == me);
     !votes && intent.vote.is_none() && intent.takes_replicas()
+}
+
+/// Two voters stop when either one does, so a single voter stays alone until a third can follow.
+fn would_weaken_quorum(node: &Broker) -> bool {
+    let (listed, image) = (&node.config.voters, node.image());
+    let running = listed.iter().filter(|voter| image.is_active(voter.node_id));
+    node.quorum.voters().len() == 1 && running.count() < listed.len().min(3)
 }

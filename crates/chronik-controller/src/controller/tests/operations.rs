@@ -316,8 +316,64 @@ fn a_move_to_a_node_that_died_is_planned_again_when_that_node_is_removed() {
     assert_eq!(stall.unwrap(), "node 5 is down; start it, or remove it");
     world.accept(Operation::RemoveNode(node(5)));
     world.settle();
-    assert_eq!(world.replica_sets("a"), [[1, 2]]);
+    assert_eq!(world.replica_sets("a"), [[1, 4]]);
     assert!(world.image.broker(node(5)).is_none());
+}
+
+#[test]
+fn a_node_that_dies_during_a_rebalance_is_replaced_without_waiting_for_it() {
+    let mut world = World::of_nodes(3);
+    world.create(vec![topic("a", 8, 3)]);
+    world.start(4);
+    world.accept(Operation::Rebalance { dead: vec![] });
+    world.advance(2);
+    world.status(4, WantedStatus::Fenced);
+    world.accept(Operation::Rebalance {
+        dead: vec![node(4)],
+    });
+    world.settle();
+    assert_eq!(world.image.planned_move_count(), 0);
+    assert_eq!(world.image.replica_count(node(4)), 0);
+}
+
+#[test]
+fn a_move_to_a_full_disk_holds_up_neither_other_moves_nor_that_nodes_drain() {
+    let mut world = World::of_nodes(4);
+    for (name, target) in [("a", 3), ("b", 4)] {
+        world.manual(name, &[1]);
+        world.accept(reassign(name, 0, &[target]));
+    }
+    world.advance(1);
+    let full = (3..=4)
+        .find(|id| world.image.replica_count(node(*id)) == 1)
+        .unwrap();
+    world.status(full, WantedStatus::DiskFull);
+    world.advance(1);
+    assert_eq!(world.reassigning(), 2);
+    world.accept(Operation::Drain(node(full)));
+}
+
+#[test]
+fn a_cancelled_removal_leaves_the_vote_with_the_node() {
+    let mut world = World::of_nodes(3);
+    world.accept(Operation::RemoveNode(node(3)));
+    world.settle();
+    assert_eq!(world.image.node_intent(node(3)).vote, Some(false));
+    world.accept(Operation::Undrain(node(3)));
+    assert_eq!(world.image.node_intent(node(3)).vote, None);
+}
+
+#[test]
+fn a_rebalance_elects_more_preferred_leaders_than_one_decision_holds() {
+    let mut world = World::of_nodes(2);
+    world.create(vec![topic("a", 2_200, 2)]);
+    world.status(1, WantedStatus::Fenced);
+    world.status(1, WantedStatus::Unfenced);
+    world.expand_isrs();
+    world.accept(Operation::Rebalance { dead: vec![] });
+    world.settle();
+    let mut states = world.image.topic("a").unwrap().partitions();
+    assert!(states.all(|(_, state)| state.leader == state.preferred_leader()));
 }
 
 #[test]

@@ -338,7 +338,7 @@ fn emptied(overview: &Overview) -> Option<String> {
     let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
     let what_helps = match nodes.len() * 2 > overview.nodes.len() {
         true => {
-            "restore an original data directory, because a majority of the voters have lost theirs"
+            "restore an original data directory, because a majority of the voters have lost theirs, or run `chronik cluster recover` on a node that has its data"
         }
         false => "start the other voters to restore the quorum",
     };

@@ -13,6 +13,8 @@ use crate::cli::output::{node_ids, size};
 /// The rate is the average over this long.
 const RATE_WINDOW: Duration = Duration::from_secs(15);
 
+const OUTRUN: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
+
 /// See the module's documentation.
 #[derive(Debug)]
 pub(super) struct Progress {
@@ -24,6 +26,8 @@ pub(super) struct Progress {
     leaving: Vec<NodeId>,
     /// The time since the start and the bytes copied, at each poll within the rate's window.
     samples: VecDeque<(Duration, u64)>,
+    /// When the number of moves or of bytes left last reached a new low, and those numbers.
+    best: (Duration, usize, u64),
     pub(super) stall: Option<String>,
 }
 
@@ -35,6 +39,7 @@ impl Progress {
             bytes_left: planned.iter().map(|planned| planned.bytes).sum(),
             leaving: Vec::new(),
             samples: VecDeque::new(),
+            best: (Duration::ZERO, usize::MAX, u64::MAX),
             stall: None,
         }
     }
@@ -58,7 +63,12 @@ impl Progress {
             let (stall, planned) = (m.stall.as_ref()?, &m.planned);
             Some(format!("{}-{}: {stall}", planned.topic, planned.partition))
         });
-        self.stall = of_nodes.chain(of_moves).next();
+        if self.moves_left != self.best.1 || self.bytes_left < self.best.2 {
+            self.best = (elapsed, self.moves_left, self.bytes_left);
+        }
+        let is_outrun = self.bytes_left > 0 && elapsed.saturating_sub(self.best.0) > RATE_WINDOW;
+        let outrun = is_outrun.then(|| OUTRUN.to_owned());
+        self.stall = of_nodes.chain(of_moves).chain(outrun).next();
         let is_old = |(at, _): &(Duration, u64)| elapsed.saturating_sub(*at) > RATE_WINDOW;
         self.samples.retain(|sample| !is_old(sample));
         self.samples.push_back((elapsed, self.bytes_copied()));
@@ -145,6 +155,23 @@ mod tests {
             copied_bytes: copied_mib * MIB,
             stall: None,
         }
+    }
+
+    #[test]
+    fn a_move_that_copies_no_faster_than_its_partition_grows_is_a_stall() {
+        let mut progress = Progress::new(&[]);
+        let stalls = [0, 10, 20].map(|seconds| {
+            let mut growing = moving(0, 1, seconds);
+            growing.planned.bytes += seconds * MIB;
+            let operations = Operations {
+                moves: vec![growing],
+                ..Operations::default()
+            };
+            let goal = Goal::Removed(NodeId::new(1));
+            progress.update(Duration::from_secs(seconds), &goal, &operations);
+            progress.stall.clone()
+        });
+        assert_eq!(stalls, [None, None, Some(OUTRUN.to_owned())]);
     }
 
     #[test]
