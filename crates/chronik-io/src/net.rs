@@ -141,18 +141,25 @@ pub fn send_file(
     std::future::ready(Ok(None))
 }
 
+/// Sets whether the connection ends with a TCP reset, not an orderly close, if the process is killed.
+/// It has no effect on a simulated connection.
+pub fn set_reset_on_close(socket: &OwnedWriteHalf, is_on: bool) {
+    // Without the option the connection is closed in the orderly way.
+    #[cfg(not(feature = "sim"))]
+    let _ = rustix::net::sockopt::set_socket_linger(
+        socket.as_ref(),
+        is_on.then_some(std::time::Duration::ZERO),
+    );
+    #[cfg(feature = "sim")]
+    let _ = (socket, is_on);
+}
+
 /// Makes a connection end with a TCP reset, not an orderly close, once its read half is dropped too.
 /// Bytes that are not sent yet are lost. A simulated connection is closed as usual.
 pub fn reset(socket: OwnedWriteHalf) {
+    set_reset_on_close(&socket, true);
     #[cfg(not(feature = "sim"))]
-    {
-        let no_linger = Some(std::time::Duration::ZERO);
-        // Without the option the connection is closed in the orderly way.
-        let _ = rustix::net::sockopt::set_socket_linger(socket.as_ref(), no_linger);
-        socket.forget();
-    }
-    #[cfg(feature = "sim")]
-    drop(socket);
+    socket.forget();
 }
 
 /// Splits `host:port`. The brackets of an IPv6 address are required and taken off.

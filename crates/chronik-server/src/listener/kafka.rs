@@ -120,6 +120,7 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
         node,
         pending: VecDeque::new(),
         held: None,
+        has_admitted: false,
     };
     let end = connection.run().await;
     let (peer, listener) = (connection.info.peer, &connection.info.listener);
@@ -151,6 +152,8 @@ struct Connection {
     pending: VecDeque<PendingAnswer>,
     /// A request that is not pipelined and waits for earlier responses.
     held: Option<Frame>,
+    /// Whether a request other than ApiVersions has been admitted.
+    has_admitted: bool,
 }
 
 enum Event {
@@ -212,6 +215,13 @@ impl Connection {
     /// Admits a request. While that takes, responses to earlier requests are still sent.
     async fn admit(&mut self, frame: Frame) -> Result<(), End> {
         let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
+        // A first request may wait for an election. franz-go gives up if its connection is then closed
+        // in the orderly way, as it would be if this process were killed.
+        let is_first = frame.api_key != chronik_protocol::ApiKey::ApiVersions.code()
+            && !std::mem::replace(&mut self.has_admitted, true);
+        if is_first {
+            self.writer.set_reset_on_close(true);
+        }
         let mut admitted = pin!(api::admit(node, info, frame));
         let admitted = loop {
             tokio::select! {
@@ -222,6 +232,9 @@ impl Connection {
                 }
             }
         };
+        if is_first {
+            self.writer.set_reset_on_close(false);
+        }
         match admitted {
             Ok(answer) => {
                 self.pending.push_back(answer);

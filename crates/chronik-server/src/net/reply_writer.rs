@@ -120,6 +120,11 @@ impl ReplyWriter {
         }
     }
 
+    /// Sets whether the connection ends with a TCP reset if the process is killed.
+    pub(crate) fn set_reset_on_close(&self, is_on: bool) {
+        chronik_io::net::set_reset_on_close(&self.socket, is_on);
+    }
+
     /// Ends the connection with a TCP reset.
     pub(crate) fn reset(self) {
         chronik_io::net::reset(self.socket);
