@@ -13,7 +13,6 @@ use tokio::sync::oneshot;
 
 use super::checkpoint::sync;
 use super::segment::Segment;
-use super::verifier::Medium;
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
@@ -46,20 +45,6 @@ impl PartitionLog {
         };
         done.await.map_err(|_| LogError::Closed)?;
         Ok(end)
-    }
-
-    /// A corrupt header hides the batches behind it, which a cut would then remove unnoticed.
-    fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
-        // A log that cannot be read at `to` fails the truncation itself.
-        let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
-        let mut ranges = near.iter().map(|damage| &damage.offsets);
-        match ranges.find(|offsets| offsets.start < offsets.end.min(to)) {
-            Some(offsets) => Err(LogError::Corrupt(format!(
-                "offset {} is corrupt and must be repaired first",
-                offsets.start
-            ))),
-            None => Ok(()),
-        }
     }
 
     /// Removes everything; the log goes on at `start`. For a follower whose whole log lies

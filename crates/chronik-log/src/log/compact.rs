@@ -47,7 +47,7 @@ use crate::index::open_if_there;
 use crate::manager::Pace;
 
 /// The file in a partition's directory that says where its clean part ends.
-const CLEANED_FILE: &str = "cleaner-offset";
+pub(super) const CLEANED_FILE: &str = "cleaner-offset";
 
 /// How compacted a log is, and what its last compaction did.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -524,6 +524,21 @@ impl PartitionLog {
         }
     }
 
+    /// Has the next compaction read the keys from `from` on again, also after a crash.
+    pub(super) async fn mark_dirty_from(&self, from: Offset) -> Result<(), CleanError> {
+        {
+            let mut state = self.lock();
+            if state.gate == Gate::Deleted || !state.is_compacted_beyond(from) {
+                return Ok(());
+            }
+            self.cut_cleaned(&mut state, from)?;
+        }
+        match self.shared.env.disk.sync_dir(&self.dir).await {
+            Ok(()) => Ok(()),
+            Err(e) => self.fatal(FileError::new("sync", &self.dir, e)).await,
+        }
+    }
+
     /// The log ends at `to` now, or begins anew there.
     pub(super) fn cut_cleaned(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
         state.lowest_cut = Some(state.lowest_cut.map_or(to, |lowest| lowest.min(to)));
@@ -578,6 +593,11 @@ pub(crate) fn decode_cleaned(bytes: &[u8]) -> Option<Offset> {
 }
 
 impl State {
+    /// Whether the next compaction would take the record at `offset` for clean.
+    pub(super) fn is_compacted_beyond(&self, offset: Offset) -> bool {
+        self.config.cleanup_compact && self.cleaned > offset
+    }
+
     /// The closed segments.
     fn facts(&self) -> Vec<Facts> {
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));

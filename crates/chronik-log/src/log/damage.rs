@@ -13,7 +13,7 @@ use chronik_types::{Instant, LeaderEpoch, Offset};
 use super::verifier::{Checked, Damage, Medium, Verifier};
 use super::{Gate, LogRead, PartitionLog, State};
 use crate::batch::headers;
-use crate::error::{FileError, ReadError};
+use crate::error::{FileError, LogError, ReadError};
 
 /// Corrupt ranges remembered per log. Further ones are found again once these are repaired.
 const FINDINGS_MAX: usize = 1024;
@@ -29,6 +29,10 @@ pub struct Finding {
     pub since: Instant,
     /// Whether every other replica with all committed records has responded that it lacks the range.
     pub is_lost: bool,
+    /// The target of a truncation that waits for the repair; it lies inside the range.
+    truncation: Option<Offset>,
+    /// Compaction has left the replica that repaired the range no records from `from` up to here.
+    gap_end: Offset,
 }
 
 impl PartitionLog {
@@ -53,6 +57,38 @@ impl PartitionLog {
         }
     }
 
+    /// Up to where `damage` is to be repaired: its end, or the target of a truncation that waits.
+    /// Beyond that target the log has diverged, so no other replica may have the records.
+    #[must_use]
+    pub fn repair_end(&self, damage: &Damage) -> Offset {
+        self.lock().repair_end(damage)
+    }
+
+    /// A corrupt header hides the batches behind it, which a cut would then remove unnoticed. Cutting
+    /// at the start of the damage instead would take committed offsets from a replica that may be elected.
+    pub(super) fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
+        // A log that cannot be read at `to` fails the truncation itself.
+        let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
+        let (mut state, mut corrupt) = (self.lock(), None);
+        for Damage { offsets, .. } in near {
+            let finding = state.findings.get_mut(&offsets.start);
+            let from = finding.as_ref().map_or(offsets.start, |f| f.gap_end);
+            if from >= offsets.end.min(to) {
+                continue;
+            }
+            corrupt.get_or_insert(from);
+            if let Some(finding) = finding.filter(|_| to < offsets.end)
+                && finding.truncation.replace(to) != Some(to)
+            {
+                self.shared.integrity.request_repair();
+            }
+        }
+        corrupt.map_or(Ok(()), |offset| {
+            let what = format!("offset {offset} is corrupt and must be repaired first");
+            Err(LogError::Corrupt(what))
+        })
+    }
+
     /// Verifies the batches around `offset`, in the page cache and on the device, and returns the
     /// corrupt range that holds it. Updates the findings. May wait for the disk.
     pub fn locate_damage(&self, offset: Offset) -> Result<Option<Damage>, ReadError> {
@@ -75,11 +111,7 @@ impl PartitionLog {
     }
 
     /// The corrupt ranges between the last intact index entry and `offset`, inclusive.
-    pub(super) fn damage_up_to(
-        &self,
-        offset: Offset,
-        medium: Medium,
-    ) -> Result<Vec<Damage>, ReadError> {
+    fn damage_up_to(&self, offset: Offset, medium: Medium) -> Result<Vec<Damage>, ReadError> {
         let found = self.verify_from(offset, medium, |verifier, found| {
             while verifier.next <= offset {
                 match verifier.step()? {
@@ -209,6 +241,8 @@ impl PartitionLog {
             upto,
             since: self.shared.env.clock.now(),
             is_lost: false,
+            truncation: None,
+            gap_end: from,
         };
         state.findings.insert(from, finding);
         self.shared.integrity.add_damaged(self.id());
@@ -223,6 +257,12 @@ impl PartitionLog {
 }
 
 impl State {
+    fn repair_end(&self, damage: &Damage) -> Offset {
+        let finding = self.findings.get(&damage.offsets.start);
+        let target = finding.and_then(|finding| finding.truncation);
+        target.map_or(damage.offsets.end, |to| to.min(damage.offsets.end))
+    }
+
     pub(super) fn check_readable(&self, from: Offset) -> Result<(), ReadError> {
         if matches!(self.gate, Gate::Deleted | Gate::Offline) {
             return Err(ReadError::Closed);

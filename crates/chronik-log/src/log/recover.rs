@@ -6,6 +6,7 @@
 //! Reads a bounded amount: the tail of one segment behind its last index entry, and the batches
 //! since the last producer snapshot.
 
+mod compacted;
 mod leader_epochs;
 
 use std::fmt;
@@ -234,6 +235,8 @@ impl PartitionLog {
         let log = Self::new(shared, key, class, LogConfig::default());
         let mut state = log.lock();
         let now = log.shared.env.clock.wall();
+        let advanced = log.advance_past_compaction(found, now)?;
+        let found = advanced.as_ref().unwrap_or(found);
         let keeps_tail = log.keeps_tail(found)?;
         log.open_files(&mut state, found, keeps_tail, now)?;
         let first = state

@@ -56,6 +56,11 @@ impl Integrity {
         self.damage_found.notify_one();
     }
 
+    /// Has the known corrupt ranges tried again without the usual pause.
+    pub(crate) fn request_repair(&self) {
+        self.damage_found.notify_one();
+    }
+
     pub(crate) fn remove_damaged(&self, log: LogId) {
         self.damaged.lock().remove(&log);
     }

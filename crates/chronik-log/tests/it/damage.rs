@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_log::{LogConfig, LogError, LogManager, PartitionLog};
+use chronik_protocol::Codec;
 use chronik_types::{Durability, LeaderEpoch, Offset};
 
-use crate::compact::{Records, by_hand, compacted, fill, is_compaction_of, records_of};
+use crate::compact::{Records, by_hand, compacted, fill, is_compaction_of, keyed, records_of};
 use crate::support::*;
 
 const BATCHES: usize = 12;
@@ -79,17 +80,34 @@ impl Replica {
     /// Repairs all findings, in pieces of one batch.
     async fn repair_from(&self, other: &Self) {
         while let Some(finding) = self.log.findings().pop() {
-            let damage = self.log.locate_damage(finding.from).unwrap().unwrap();
-            let (from, upto) = (damage.offsets.start, damage.offsets.end);
-            let mut intact = other.log.read_verified(from, 1, upto).unwrap();
-            if intact.batches.is_empty() {
-                intact.next_offset = upto;
-            }
-            match self.log.repair(damage, intact).await {
-                Err(LogError::Busy) => tokio::time::sleep(Duration::from_secs(1)).await,
-                repaired => repaired.unwrap(),
-            }
+            self.repair_piece(finding.from, other).await;
         }
+    }
+
+    async fn repair_piece(&self, from: Offset, other: &Self) {
+        let damage = self.log.locate_damage(from).unwrap().unwrap();
+        let (from, upto) = (damage.offsets.start, self.log.repair_end(&damage));
+        let mut intact = other.log.read_verified(from, 1, upto).unwrap();
+        if intact.batches.is_empty() {
+            intact.next_offset = upto;
+        }
+        match self.log.repair(damage, intact).await {
+            Err(LogError::Busy) => tokio::time::sleep(Duration::from_secs(1)).await,
+            repaired => repaired.unwrap(),
+        }
+    }
+}
+
+fn put(log: &Arc<PartitionLog>, key: &str, value: Option<&str>) {
+    let record = (key.to_owned(), value.map(str::to_owned));
+    append(log, keyed(Codec::None, None, &[record])).unwrap();
+}
+
+/// A compacted log with a segment for each batch.
+fn compacted_singly() -> LogConfig {
+    LogConfig {
+        segment_bytes: 100,
+        ..compacted()
     }
 }
 
@@ -267,5 +285,157 @@ async fn a_corrupt_epoch_at_the_start_or_end_of_an_epoch_does_not_outlive_a_rest
         damaged.repair_from(&intact).await;
         assert_eq!(read_all(&damaged.log), read_all(&intact.log));
         assert_eq!(damaged.log.epochs(), intact.log.epochs());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_epoch_that_is_out_of_order_does_not_discredit_the_checkpoint() {
+    let intact = Replica::plain().await;
+    for (segment, batch, byte, mask) in [(12, 0, 14, 1), (12, 0, 12, 0x80), (0, 5, 14, 1)] {
+        let damaged = Replica::plain().await.restart().await;
+        damaged.damage(segment, |bytes| bytes[batch * batch_bytes() + byte] ^= mask);
+        let damaged = damaged.restart().await;
+        // The repair names the history that it accepts by these.
+        assert_eq!(damaged.log.epochs(), intact.log.epochs());
+        scrub(&damaged.log);
+        assert_eq!(damaged.log.findings().len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_across_the_divergence_point_is_repaired_only_up_to_there() {
+    // A compacted leader may have no batch that ends at the divergence point.
+    for (keys, is_cleaned) in [("abc", false), ("abc", true), ("acc", true)] {
+        let common = |log: &Arc<PartitionLog>| {
+            for key in keys.chars() {
+                put(log, &key.to_string(), Some("common"));
+            }
+        };
+        let follower = Replica::new(compacted(), |log| {
+            common(log);
+            put(log, "d", Some("diverged"));
+        })
+        .await;
+        let leader = Replica::new(compacted_singly(), |log| {
+            common(log);
+            log.start_epoch(LeaderEpoch::new(1));
+            put(log, "c", Some("new"));
+            put(log, "e", Some("new"));
+        })
+        .await;
+        if is_cleaned {
+            leader.clean().await;
+        }
+        let (zero, to) = (Offset::ZERO, Offset::new(3));
+        let first = follower.log.read_verified(zero, 1, to).unwrap().batches;
+        follower.damage(0, |bytes| bytes[first.len()..].fill(0));
+        for _ in 0..2 {
+            if follower.log.truncate(to).await.is_ok() {
+                break;
+            }
+            let from = follower.log.findings()[0].from;
+            let damage = follower.log.locate_damage(from).unwrap().unwrap();
+            assert_eq!(follower.log.repair_end(&damage), to);
+            follower.repair_piece(from, &leader).await;
+        }
+        assert_eq!(follower.log.truncate(to).await.unwrap(), to);
+        let mut expected = records_of(&read_all(&leader.log));
+        expected.retain(|offset, _| *offset < to.get());
+        let kept = follower.log.read_verified(zero, 1 << 20, to).unwrap();
+        assert_eq!(records_of(&kept.batches), expected, "{keys}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_a_repair_brings_back_is_compacted_away_again() {
+    for loses_power in [false, true] {
+        let history = |log: &Arc<PartitionLog>| {
+            put(log, "deleted", Some("value"));
+            put(log, "kept", Some("value"));
+            put(log, "deleted", None);
+            put(log, "last", Some("value"));
+        };
+        let dirty = Replica::new(compacted_singly(), history).await;
+        let mut replica = Replica::new(compacted_singly(), history).await;
+        replica.log.set_config(compacted());
+        replica.clean().await;
+        replica.damage(0, |bytes| bytes[30] ^= 1);
+        scrub(&replica.log);
+        replica.repair_from(&dirty).await;
+        assert!(records_of(&read_all(&replica.log)).contains_key(&0));
+        if loses_power {
+            replica.world.disk.crash_losing_unsynced();
+            replica.manager = replica.world.open_with(by_hand()).await.0;
+            replica.log = replica.manager.all().remove(0);
+        }
+        replica.log.set_config(compacted_singly());
+        put(&replica.log, "later", Some("value"));
+        replica.manager.checkpoint().await.unwrap();
+        replica.clean().await;
+        assert!(!records_of(&read_all(&replica.log)).contains_key(&0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_their_compaction() {
+    // The recovery point is in the first or a later segment of a group; in `quorum-memory` at its start.
+    for (class, batches) in [
+        (Durability::QuorumMemory, 30),
+        (Durability::QuorumFsync, 30),
+        (Durability::QuorumFsync, 5),
+    ] {
+        for (segment_bytes, is_interrupted) in [(1 << 20, false), (1 << 20, true), (4096, false)] {
+            let what = format!("{class:?}, {batches} batches, {segment_bytes}, {is_interrupted}");
+            let is_merged = batches > 5 && segment_bytes > 4096;
+            if !is_merged && (is_interrupted || class == Durability::QuorumMemory) {
+                continue;
+            }
+            let world = SimWorld::new();
+            let (manager, _) = world.open_with(by_hand()).await;
+            let log = manager
+                .create(key("orders", 0), class, compacted())
+                .unwrap();
+            fill(&log, batches, &mut Records::new());
+            match class {
+                Durability::QuorumFsync => manager.checkpoint().await.unwrap(),
+                Durability::QuorumMemory => tokio::time::sleep(Duration::from_secs(5)).await,
+            }
+            fill(&log, 3, &mut Records::new());
+            manager.flush().await;
+            let journal = world.journal_files();
+            fill(&log, 60, &mut Records::new());
+            manager.checkpoint().await.unwrap();
+            log.set_config(LogConfig {
+                segment_bytes,
+                ..compacted()
+            });
+            let mut replica = Replica {
+                world,
+                manager,
+                log,
+            };
+            let upto = replica.clean().await;
+            let mut expected = records_of(&read_all(&replica.log));
+            expected.retain(|offset, _| *offset < upto.get());
+            let disk = &replica.world.disk;
+            disk.crash_losing_unsynced();
+            for (path, bytes) in journal {
+                write_file(disk, &path, bytes).await;
+            }
+            if is_interrupted {
+                let file = Path::new(DIR).join("orders-0/cleaner-offset");
+                assert!(disk.damage(&file, Vec::clear));
+            }
+            let (manager, report) = replica.world.open_with(by_hand()).await;
+            assert_eq!(report.offline, [], "{what}");
+            (replica.log, replica.manager) = (manager.all().remove(0), manager);
+            assert!(replica.log.offsets().log_end >= upto, "{what}");
+            let replica = replica.restart().await;
+            assert_eq!(records_of(&read_all(&replica.log)), expected, "{what}");
+            replica.log.set_config(compacted());
+            fill(&replica.log, 60, &mut Records::new());
+            replica.manager.checkpoint().await.unwrap();
+            assert!(replica.clean().await > upto, "{what}");
+        }
     }
 }

@@ -28,7 +28,9 @@ const STEP_BYTES: usize = 1 << 20;
 const OPEN_BYTES_MAX: usize = 64 << 20;
 /// How long a log that could not be read is left alone.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often it is tried again before what the disk fails to read counts as damaged.
+/// The first wait for a repair, which doubles up to [`RETRY`]. Without other replicas it fails at once.
+const REPAIR_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// How often a log is read again before what the disk fails to read counts as damaged.
 const RETRIES: u32 = 5;
 /// Unreadable records, and damaged parts, that are reported one by one; the rest is only counted.
 const REPORTED_MAX: u64 = 10;
@@ -49,6 +51,8 @@ pub(super) struct Loaded<S> {
     pub(super) damaged: u64,
     /// Where the part begins that is being passed over.
     damaged_from: Option<Offset>,
+    /// Where a read failed although the log has no finding there.
+    reread_at: Option<Offset>,
     /// How often the disk has failed to read since it last did.
     failures: u32,
     /// Everything below is taken over.
@@ -61,6 +65,8 @@ pub(super) struct Loaded<S> {
 enum Stopped {
     /// Another replica may have what is damaged here.
     Damaged,
+    /// A replica outside the ISR and the ELR may still repair what is damaged here.
+    Repairing,
     Unread(ReadError),
 }
 
@@ -81,6 +87,7 @@ pub(super) async fn load<S: ServedShard>(
     let offsets = partition.log.offsets();
     let warm = warm.filter(|warm| warm.is_of(&partition.log));
     let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, offsets.log_start));
+    let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
     while loaded.next < offsets.log_end {
         let led = |partition: &Partition| partition.positions(None);
         let upto = committed_beyond(partition, loaded.next, led).await.ok()?;
@@ -95,6 +102,15 @@ pub(super) async fn load<S: ServedShard>(
             Err(Stopped::Damaged) => {
                 S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
+            }
+            // The repair logs why it does not succeed.
+            Err(Stopped::Repairing) => {
+                repair_pause = match repair_at.replace(at) == Some(at) {
+                    true => (repair_pause * 2).min(RETRY),
+                    false => REPAIR_PAUSE_MIN,
+                };
+                clock.sleep_until(clock.now() + repair_pause).await;
+                continue;
             }
             Err(Stopped::Unread(ReadError::File(error))) => {
                 let event = ShardEvent::Unread {
@@ -192,6 +208,7 @@ impl<S: ServedShard> Loaded<S> {
             unreadable: 0,
             damaged: 0,
             damaged_from: None,
+            reread_at: None,
             failures: 0,
             next: log_start,
             epoch: None,
@@ -298,9 +315,15 @@ impl<S: ServedShard> Loaded<S> {
     fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
         // Starts the repair. If the log cannot be read now, the next attempt does.
         let _ = partition.log.locate_damage(at);
-        let is_lost = (partition.log.finding_at(at)).is_some_and(|finding| finding.is_lost);
+        let finding = partition.log.finding_at(at);
+        let is_lost = finding.is_some_and(|finding| finding.is_lost);
         if !is_lost && partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);
+        }
+        // Without a finding, the repair may have ended since the read: reads once more.
+        let reread_at = std::mem::replace(&mut self.reread_at, finding.is_none().then_some(at));
+        if !is_lost && (finding.is_some() || reread_at != Some(at)) {
+            return Err(Stopped::Repairing);
         }
         self.damaged_from.get_or_insert(at);
         Ok(())

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_io::task;
 use chronik_log::{Damage, LogError, LogRead};
 use chronik_types::{ChronikVersion, LeaderEpoch, NodeId, Offset};
@@ -22,6 +23,9 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// How often a fetch checks that the other replica's broker is still live.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Responses are collected up to this size before they are written, because each write may copy the
+/// whole segment, and the rest of the range is then scanned again.
+const PIECE_BYTES: usize = 32 << 20;
 
 /// What was done for a damaged partition since it was last intact.
 #[derive(Default)]
@@ -36,8 +40,8 @@ struct Episode {
 enum Failure {
     /// The log has changed, or needs a checkpoint first.
     Busy,
-    /// Every other replica with all committed records lacks the range too.
-    Lost,
+    /// No other replica with all committed records can supply the range, for this reason.
+    Lost(&'static str),
     Other(String),
 }
 
@@ -84,10 +88,10 @@ async fn repair_partition(node: &Broker, partition: &Partition, episode: &mut Ep
         };
         partition
             .log
-            .set_lost(from, matches!(failure, Failure::Lost));
+            .set_lost(from, matches!(failure, Failure::Lost(_)));
         let reason = match failure {
             Failure::Busy => continue,
-            Failure::Lost => "no other replica has the range intact".to_owned(),
+            Failure::Lost(reason) => reason.to_owned(),
             Failure::Other(reason) => reason,
         };
         if logged.remove(&from).as_ref() != Some(&reason) {
@@ -111,8 +115,9 @@ async fn repair_range(
             return Ok(());
         };
         *from = damage.offsets.start;
-        let (source, upto) = repair_piece(node, partition, &damage).await?;
-        if upto == damage.offsets.end {
+        let end = partition.log.repair_end(&damage);
+        let (source, upto) = repair_piece(node, partition, &damage, end).await?;
+        if upto == end {
             tracing::warn!(event = "segment_repaired", partition = %partition.name(), from = %first, %upto, %source, "repaired a corrupt range with another replica's batches");
             return Ok(());
         }
@@ -120,12 +125,13 @@ async fn repair_range(
     }
 }
 
-/// Tries the other replicas, those with all committed records first. Returns the one that supplied the
-/// start of the range, and up to where.
+/// Requests the range up to `end` from the other replicas. Returns the one that supplied its start, and
+/// up to where.
 async fn repair_piece(
     node: &Broker,
     partition: &Partition,
     damage: &Damage,
+    end: Offset,
 ) -> Result<(NodeId, Offset), Failure> {
     let (image, key) = (node.image(), partition.key());
     let topic = image.topic_by_id(key.0);
@@ -134,26 +140,25 @@ async fn repair_piece(
     let is_complete = |id: &NodeId| registration.isr.contains(id) || registration.elr.contains(id);
     let mut others = registration.replicas.clone();
     others.retain(|id| *id != node.config.node_id);
-    others.sort_by_key(|id| !is_complete(id));
     if !others.is_empty() && !image.has_level(ChronikVersion::Operations) {
         let reason = "a repair needs chronik.version 2; finalise the upgrade";
-        return Err(Failure::Other(reason.to_owned()));
+        return Err(match others.iter().any(is_complete) {
+            true => Failure::Other(reason.to_owned()),
+            // A coordinator waits for a range that is not lost.
+            false => Failure::Lost(reason),
+        });
     }
     // The epoch after the range comes second, because the other replica may not have that far. It helps
     // if recovery rebuilt the epochs without the corrupt batches.
-    let end = damage.offsets.end;
     let requests = [Offset::new(end.get() - 1), end].map(|offset| RangeFetch {
         partition: key,
-        offsets: damage.offsets.clone(),
+        offsets: damage.offsets.start..end,
         witness: partition.log.epoch_at(offset).map(|epoch| (offset, epoch)),
     });
-    let attempts = requests
-        .iter()
-        .flat_map(|request| others.iter().map(move |other| (*other, request)));
-    let attempts: Vec<_> = attempts.collect();
-    let mut failure = Failure::Lost;
-    for (other, request) in attempts {
-        let intact = match fetch(node, other, request).await {
+    let mut failure = Failure::Lost("no other replica has the range intact");
+    for (other, request) in attempts(&others, &requests, is_complete) {
+        let fetch = |request| fetch(node, other, request);
+        let intact = match fetch_piece(request.clone(), fetch).await {
             Ok(Some(intact)) => intact,
             Err(reason) if is_complete(&other) => {
                 failure = Failure::Other(format!("node {other}: {reason}"));
@@ -172,10 +177,45 @@ async fn repair_piece(
     Err(failure)
 }
 
+/// Every request goes to the replicas with all committed records before any goes to another replica:
+/// if this log's epochs are wrong, that one may match them with records that were never committed.
+fn attempts<'a, R>(
+    others: &[NodeId],
+    requests: &'a [R],
+    is_complete: impl Fn(&NodeId) -> bool,
+) -> Vec<(NodeId, &'a R)> {
+    let each = |request| others.iter().map(move |other| (*other, request));
+    let mut attempts: Vec<_> = requests.iter().flat_map(each).collect();
+    attempts.sort_by_key(|(other, _)| !is_complete(other));
+    attempts
+}
+
+/// Joins one replica's responses for the start of a range, up to [`PIECE_BYTES`].
+async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, String>>>(
+    mut request: RangeFetch,
+    fetch: impl Fn(RangeFetch) -> F,
+) -> Result<Option<LogRead>, String> {
+    let (start, mut batches) = (request.offsets.start, Vec::new());
+    while !request.offsets.is_empty() && batches.len() < PIECE_BYTES {
+        match fetch(request.clone()).await {
+            Ok(Some(read)) if read.next_offset > request.offsets.start => {
+                batches.extend_from_slice(&read.batches);
+                request.offsets.start = read.next_offset;
+            }
+            Err(reason) if request.offsets.start == start => return Err(reason),
+            Ok(_) | Err(_) => break,
+        }
+    }
+    Ok((request.offsets.start > start).then(|| LogRead {
+        batches: Bytes::from(batches),
+        next_offset: request.offsets.start,
+    }))
+}
+
 async fn fetch(
     node: &Broker,
     other: NodeId,
-    request: &RangeFetch,
+    request: RangeFetch,
 ) -> Result<Option<LogRead>, String> {
     let is_live = || {
         node.replicas
@@ -195,4 +235,42 @@ async fn fetch(
         }
     }
     Err(not_live())
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{PartitionId, TopicId, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn complete_replicas_get_both_requests_before_any_other_gets_one() {
+        let (complete, stale) = (NodeId::new(2), NodeId::new(3));
+        let order = attempts(&[complete, stale], &[1, 2], |id| *id == complete);
+        let expected = [(complete, &1), (complete, &2), (stale, &1), (stale, &2)];
+        assert_eq!(order, expected);
+    }
+
+    #[tokio::test]
+    async fn a_large_range_is_written_in_few_pieces_as_far_as_the_replica_has_it() {
+        let batch = Bytes::from(vec![7; 256 << 10]);
+        let fetch = |request: RangeFetch| {
+            let read = (request.offsets.start.get() < 200).then(|| LogRead {
+                batches: batch.clone(),
+                next_offset: request.offsets.start.next(),
+            });
+            std::future::ready(Ok(read))
+        };
+        let mut request = RangeFetch {
+            partition: (TopicId::new(Uuid::from_bytes([1; 16])), PartitionId::new(0)),
+            offsets: Offset::ZERO..Offset::new(300),
+            witness: None,
+        };
+        let mut pieces = Vec::new();
+        while let Some(piece) = fetch_piece(request.clone(), fetch).await.unwrap() {
+            pieces.push((piece.next_offset.get(), piece.batches.len() / batch.len()));
+            request.offsets.start = piece.next_offset;
+        }
+        assert_eq!(pieces, [(128, 128), (200, 72)]);
+    }
 }

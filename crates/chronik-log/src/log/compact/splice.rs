@@ -57,7 +57,7 @@ impl PartitionLog {
         damage: &Damage,
     ) -> Result<(Facts, Verifier, Rewrite), LogError> {
         let mut state = self.lock();
-        state.check_unchanged(damage)?;
+        state.check_writable(damage)?;
         if self.shared.is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Closed);
         }

@@ -34,6 +34,11 @@ impl PartitionLog {
         intact: LogRead,
     ) -> Result<(), LogError> {
         let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
+        blocking(move || log.check_repair(&range, &batches)).await?;
+        // The batches may hold values that were compacted away here. Unless compaction reads the later
+        // records again, it removes their tombstones and keeps the values.
+        self.mark_dirty_from(damage.offsets.start).await?;
+        let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
         match blocking(move || log.overwrite(&range, &batches)).await? {
             Some(file) => {
                 if let Err(e) = file.sync().await {
@@ -50,19 +55,40 @@ impl PartitionLog {
                 self.list_dirty(&mut state);
             }
         }
-        let (from, upto) = (intact.next_offset, damage.offsets.end);
-        if let Some(known) = state.findings.get(&damage.offsets.start).copied()
-            && from < upto
+        let (start, reached) = (damage.offsets.start, intact.next_offset);
+        let is_complete = reached == damage.offsets.end;
+        let last = headers(&intact.batches).last();
+        let from = last.map_or(start, |(_, header)| header.next_offset());
+        if let Some(known) = state.findings.get(&start).copied()
+            && !is_complete
         {
-            state.findings.insert(from, Finding { from, ..known });
+            let rest = Finding {
+                from,
+                truncation: known.truncation.filter(|to| *to > reached),
+                gap_end: reached,
+                ..known
+            };
+            state.findings.insert(from, rest);
         }
-        self.forget_finding(&mut state, damage.offsets.start);
-        if state.cleaning.uncleanable.take().is_some() {
+        if is_complete || from != start {
+            self.forget_finding(&mut state, start);
+        }
+        if state.cleaning.uncleanable.take().is_some() || state.config.cleanup_compact {
             self.shared.consider_cleaning(&self);
         }
         let repaired = &self.shared.integrity.ranges_repaired;
-        repaired.fetch_add(u64::from(from == upto), Ordering::Relaxed);
+        repaired.fetch_add(u64::from(is_complete), Ordering::Relaxed);
         Ok(())
+    }
+
+    fn check_repair(&self, damage: &Damage, intact: &LogRead) -> Result<(), LogError> {
+        let state = self.lock();
+        state.check_unchanged(damage)?;
+        state.check_replacement(
+            damage,
+            intact,
+            is_exact(damage, intact) || state.may_have_gaps(),
+        )
     }
 
     /// Writes the batches over the corrupt bytes, and returns the file to sync. `None` if they do not
@@ -73,7 +99,7 @@ impl PartitionLog {
         intact: &LogRead,
     ) -> Result<Option<Arc<dyn File>>, LogError> {
         let mut state = self.lock();
-        state.check_unchanged(damage)?;
+        state.check_writable(damage)?;
         if state.swapping || self.shared.is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Busy);
         }
@@ -82,15 +108,16 @@ impl PartitionLog {
             damage.bytes.end - damage.bytes.start,
         );
         let is_complete = intact.next_offset == damage.offsets.end;
-        let is_exact = is_complete && len == space;
-        state.check_replacement(damage, intact, is_exact || state.may_have_gaps())?;
         let leaves_rest = !is_complete && len + HEADER_BYTES as u64 <= space;
-        if !is_exact && !leaves_rest {
+        if !is_exact(damage, intact) && !leaves_rest {
             return Ok(None);
         }
         let path = &state.segments[state.segment_of(damage.segment).unwrap_or(0)].path;
         let file = self.shared.env.disk.open(path, OpenMode::ReadWrite);
         let file = file.map_err(|e| FileError::new("open", path, e))?;
+        if len == 0 {
+            return Ok(Some(file));
+        }
         match file.write_at(std::slice::from_ref(&intact.batches), damage.bytes.start) {
             Ok(()) => {}
             Err(e) if chronik_io::is_device_error(&e) => return Ok(None),
@@ -102,8 +129,17 @@ impl PartitionLog {
 }
 
 impl State {
+    /// Whether a range is unchanged, and no compaction has passed it since it was marked dirty.
+    pub(in crate::log) fn check_writable(&self, damage: &Damage) -> Result<(), LogError> {
+        self.check_unchanged(damage)?;
+        match self.is_compacted_beyond(damage.offsets.start) {
+            true => Err(LogError::Busy),
+            false => Ok(()),
+        }
+    }
+
     /// Whether the bytes of a range are still where they were found.
-    pub(in crate::log) fn check_unchanged(&self, damage: &Damage) -> Result<(), LogError> {
+    fn check_unchanged(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_change()?;
         match self.generations() == damage.generations {
             true => Ok(()),
@@ -130,14 +166,21 @@ impl State {
             (next, len) = (header.next_offset(), at + header.size);
         }
         let upto = intact.next_offset;
+        let is_last_piece = upto == damage.offsets.end || upto == self.repair_end(damage);
         is_valid &= len == intact.batches.len()
             && damage.offsets.start < upto
             && upto <= damage.offsets.end
-            && (next == upto || (allows_gaps && next < upto && upto == damage.offsets.end));
+            && (next == upto || (allows_gaps && next < upto && is_last_piece));
         let what = "the other replica's batches do not match the corrupt range";
         match is_valid {
             true => Ok(()),
             false => Err(LogError::Corrupt(what.to_owned())),
         }
     }
+}
+
+/// Whether the batches complete the repair and have exactly the size of the corrupt bytes.
+fn is_exact(damage: &Damage, intact: &LogRead) -> bool {
+    intact.next_offset == damage.offsets.end
+        && intact.batches.len() as u64 == damage.bytes.end - damage.bytes.start
 }

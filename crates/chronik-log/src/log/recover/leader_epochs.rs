@@ -2,7 +2,8 @@
 //!
 //! Keeps I2: a follower finds where it diverges by these epochs, so the checkpoint file is used only
 //! if it agrees with the log's first and last batch, and with the batches on both sides of each
-//! epoch's start. Otherwise all batch headers are read.
+//! epoch's start. Otherwise all batch headers are read, and the file is kept only if the fault is in
+//! one of them.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
@@ -26,7 +27,7 @@ impl PartitionLog {
                 batches.extend(self.batch_at(state, *start)?);
             }
         }
-        if batches.iter().all(agrees) {
+        if batches.iter().all(agrees) || self.has_one_corrupt_header(state, &stored)? {
             state.epochs = stored;
             return Ok(());
         }
@@ -54,6 +55,39 @@ impl PartitionLog {
         }
         state.epochs_dirty = true;
         Ok(())
+    }
+
+    /// Whether a single batch disagrees with `stored`, and is out of order with a neighbour. Epochs
+    /// rebuilt without that batch could make its repair accept a batch of another history.
+    fn has_one_corrupt_header(
+        &self,
+        state: &mut State,
+        stored: &LeaderEpochs,
+    ) -> Result<bool, FileError> {
+        let (mut disagreeing, mut corrupt_in) = (0, None);
+        let mut previous: Option<(Header, bool)> = None;
+        for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
+            let base = segment.base;
+            segment.scan(&self.shared)?.headers(0, |header, _| {
+                let disagrees = header.next_offset() > state.log_start
+                    && stored.epoch_at(header.last_offset()) != Some(header.leader_epoch);
+                disagreeing += usize::from(disagrees);
+                if let Some((before, has_disagreed)) = previous.replace((*header, disagrees))
+                    && (disagrees || has_disagreed)
+                    && !precedes(&before, header)
+                {
+                    corrupt_in = Some(if disagrees { base } else { before.base_offset });
+                }
+                disagreeing < 2
+            })?;
+            if disagreeing > 1 {
+                return Ok(false);
+            }
+        }
+        if let Some(at) = corrupt_in.and_then(|offset| state.segment_of(offset)) {
+            self.request_scrub(state.segments[at].base);
+        }
+        Ok(corrupt_in.is_some())
     }
 
     /// The batch that holds `offset`, or the next one in the same segment.
