@@ -24,7 +24,8 @@ mod voters;
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName, Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName,
+    Uuid,
 };
 
 use self::capacity::Capacity;
@@ -205,6 +206,11 @@ impl Controller {
                 ControllerResponse::AdvanceMoves(advanced)
             }
         };
+        let level = image.feature(ChronikVersion::NAME);
+        debug_assert!(
+            level.is_none_or(|level| records.iter().all(|record| record.level() as i16 <= level)),
+            "a record needs a level that is not finalised: {records:?}"
+        );
         Decision { records, response }
     }
 }

@@ -14,8 +14,8 @@ pub(crate) mod tests;
 use std::fmt;
 
 use chronik_types::{
-    BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId, PartitionEpoch,
-    PartitionId, ProducerId, TopicId, TopicName, Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId,
+    PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 
 use crate::codec::{DecodeError, Reader, Writer};
@@ -264,6 +264,14 @@ const fn newest_version(kind: u8) -> u8 {
 }
 
 impl MetadataRecord {
+    /// The level of `chronik.version` from which it may be written.
+    pub(crate) fn level(&self) -> ChronikVersion {
+        match self.kind() {
+            ..=kind::BROKER_DISK_CHANGED => ChronikVersion::Initial,
+            _ => ChronikVersion::Operations,
+        }
+    }
+
     fn kind(&self) -> u8 {
         match self {
             Self::ClusterCreated { .. } => kind::CLUSTER_CREATED,

@@ -8,6 +8,7 @@ mod auto_create;
 mod group_wire;
 mod keyed;
 mod members;
+mod operator;
 mod restless;
 mod upkeep;
 
@@ -34,7 +35,9 @@ pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;
 pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::upkeep::Upkeep;
+use crate::operation::Operations;
 use crate::recorder::Recorder;
+use crate::roster::Roster;
 use crate::settings::Settings;
 
 pub(crate) const TOPIC: &str = "t";
@@ -54,6 +57,7 @@ pub(crate) struct Clients {
     pub(crate) recorder: Recorder,
     /// Where they find the nodes.
     pub(crate) addresses: Vec<String>,
+    pub(crate) roster: Roster,
     /// Of the topic that they use.
     pub(crate) replicas: i16,
     /// The longest pause of a writer between two records, in milliseconds.
@@ -66,6 +70,7 @@ pub(crate) struct Clients {
     pub(crate) keys: Keys,
     pub(crate) made: Made,
     pub(crate) restless: Restless,
+    pub(crate) operations: Operations,
 }
 
 fn at(partition: PartitionId) -> TopicPartition {

@@ -1,9 +1,9 @@
-//! Three real nodes that form a cluster and copy partitions, their clients, and trouble from the
-//! seed.
+//! Three real nodes that form a cluster, their clients, and faults from the seed. In half of the seeds
+//! cluster operations run meanwhile, and nodes join and leave (`schedule`).
 //!
 //! ```text
 //! start, one by one ─► form ─► topic on all ─► clients at work, trouble after trouble
-//!      ─► all healed
+//!      ─► all healed ─► operations complete
 //!      ─► every partition led and in sync ─► groups stable ─► clients end
 //!      ─► every partition takes a write ─► everything is read ─► replicas are compared ─► the checker
 //! ```
@@ -15,12 +15,15 @@
 
 mod blows;
 mod compacted;
+pub(crate) mod completion;
 mod corruption;
 mod disks;
 mod keys;
+mod redundancy;
+pub(crate) mod schedule;
 mod strangers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,29 +31,35 @@ use bytes::{Bytes, BytesMut};
 use chronik_controller::MetadataImage;
 use chronik_log::PartitionLog;
 use chronik_protocol::Record;
-use chronik_raft::Member;
 use chronik_server::{Inspector, Replica};
 use chronik_types::{Offset, PartitionId, TopicId, TopicName};
 use tracing::Level;
 
 use self::blows::Fault;
 pub use self::blows::Kind;
+use self::completion::voters_match;
+use self::schedule::{Schedule, Shape};
 use crate::clients::{Clients, KEYED, RESTLESS};
-use crate::machine::{Machine, Plan, Variant};
+use crate::machine::{Machine, Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
-const NODES: usize = 3;
+/// The nodes that form the cluster.
+const FOUNDERS: usize = 3;
 
-/// Runs a seed to its end; with `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end; with `only`, all faults are of that kind, the limits are not drawn and
+/// there are no cluster operations.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
+    let shape = only.map_or_else(|| Shape::draw(seed), |_| Shape::FIXED);
     let plan = Plan {
         seed,
         variant: Variant::Honest,
-        machines: NODES,
+        machines: shape.machines,
+        founders: FOUNDERS,
+        initial_level: shape.initial_level,
         settings: only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED),
     };
     let load = Load {
@@ -58,11 +67,17 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         pause_max: 400,
     };
     run_scenario(plan, level, &load, |world, clients| {
-        all(world, clients, only)
+        let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
+        all(world, clients, only, schedule.as_ref())
     })
 }
 
-fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(), Stuck> {
+fn all(
+    world: &mut World<'_>,
+    clients: &Clients,
+    only: Option<Kind>,
+    schedule: Option<&Schedule>,
+) -> Result<(), Stuck> {
     // A node may be down for longer than its session lasts.
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     world.outage_max = session * 3 / 2;
@@ -88,15 +103,10 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
         // process with its settings would be the first.
         world.until_ready()?;
     }
-    for _ in 0..3 + world.rng.below(8) {
-        world.run_for(millis(&world.rng, 10, 1200))?;
-        if let Some(blow) = Fault::draw(world, only) {
-            blow.strike(world)?;
-        }
+    match schedule {
+        Some(schedule) => schedule.run(world, clients)?,
+        None => strike_all(world, only)?,
     }
-    world.note("no more trouble");
-    // What was still to come comes.
-    world.run_for(Duration::from_secs(1))?;
     world.until_ready()?;
     world.until(
         "not all partitions are led and in sync everywhere",
@@ -115,6 +125,18 @@ fn all(world: &mut World<'_>, clients: &Clients, only: Option<Kind>) -> Result<(
     Ok(())
 }
 
+fn strike_all(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
+    for _ in 0..3 + world.rng.below(8) {
+        world.run_for(millis(&world.rng, 10, 1200))?;
+        if let Some(fault) = Fault::draw(world, only) {
+            fault.strike(world)?;
+        }
+    }
+    world.note("no more trouble");
+    // A power cut may still be due.
+    world.run_for(Duration::from_secs(1))
+}
+
 pub(crate) fn inspectors(world: &World<'_>) -> Vec<Inspector> {
     let machines = world.nodes().iter();
     machines.filter_map(Machine::inspector).collect()
@@ -128,31 +150,27 @@ pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
     is_common.then_some(first)
 }
 
-/// What all nodes show, if that is the same.
+/// The image of all nodes in service, if it is the same and no other node is registered.
 fn common_image(world: &World<'_>) -> Option<Arc<MetadataImage>> {
     let nodes = inspectors(world);
-    shown_by_all(&nodes).filter(|_| nodes.len() == NODES)
+    let in_service = world.roster.machines();
+    let image = shown_by_all(&nodes).filter(|_| nodes.len() == in_service.len())?;
+    let registered = image.brokers().map(|broker| place(broker.node));
+    let is_complete = registered.eq(in_service);
+    is_complete.then_some(image)
 }
 
 pub(crate) fn is_whole(world: &World<'_>) -> bool {
     common_image(world).is_some_and(|image| {
         image.topic_count() > 0
-            && inspectors(world).iter().all(|node| all_vote(node, &image))
+            && inspectors(world)
+                .iter()
+                .all(|node| voters_match(world, node, &image))
             && image
                 .topics()
                 .flat_map(|topic| topic.partitions().map(|(_, state)| state))
                 .all(|state| state.leader.is_some() && state.isr.len() == state.replicas.len())
     })
-}
-
-/// Whether every registered directory votes on the metadata, and no other.
-fn all_vote(node: &Inspector, image: &MetadataImage) -> bool {
-    let registered = image.brokers().map(|broker| Member {
-        node_id: broker.node,
-        directory_id: broker.directory_id,
-    });
-    let registered: BTreeSet<_> = registered.collect();
-    registered.len() == NODES && node.voters() == registered
 }
 
 /// The replicas of every partition, in the order of their nodes.

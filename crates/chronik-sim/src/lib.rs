@@ -2,7 +2,7 @@
 //!
 //! A run follows from its seed alone: hosts, network and time are turmoil's, disks are simulated,
 //! and every random number comes from the seed. [`node_scenario`] is one node and its clients,
-//! [`cluster_scenario`] three nodes and theirs, both with trouble from the seed; [`steered`] nodes do
+//! [`cluster_scenario`] a cluster and theirs, both with trouble from the seed; [`steered`] nodes do
 //! what a test says. Absent: threads, sendfile, HTTP and TLS.
 
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
@@ -20,8 +20,10 @@ mod lying_disk;
 mod machine;
 mod node_log;
 pub mod node_scenario;
+mod operation;
 mod panics;
 mod recorder;
+mod roster;
 mod run;
 mod settings;
 pub mod steered;
@@ -29,6 +31,7 @@ mod trouble;
 mod watch;
 mod world;
 
-pub use machine::Variant;
+pub use machine::{Entry, Variant};
+pub use operation::{Operation, Response};
 pub use run::Report;
 pub use world::Stuck;

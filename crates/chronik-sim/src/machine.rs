@@ -16,15 +16,16 @@ use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
 use chronik_raft::SnapshotLimits;
 use chronik_server::settings::{NodeConfig, Source};
 use chronik_server::{Inspector, Node, Voter};
-use chronik_types::{NodeId, Timestamp};
+use chronik_types::{ChronikVersion, NodeId, Timestamp};
 use tokio::sync::Notify;
 
 use crate::lying_disk::LyingDisk;
 use crate::settings::Settings;
 
-/// The machines' names, from the first on. The last is that of a second process that claims to be a
-/// node.
-const NAMES: [&str; 4] = ["node-1", "node-2", "node-3", "double"];
+/// The names of the nodes' machines, from the first on.
+const NAMES: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
+/// The machine of a second process that claims to be a node.
+const DOUBLE: &str = "double";
 /// The port of the internal listener.
 pub(crate) const INTERNAL_PORT: u16 = 9192;
 pub(crate) const DATA_DIR: &str = "/data";
@@ -41,6 +42,17 @@ pub enum Variant {
     Honest,
     /// Syncs of the journal are claimed and not done: the checker must find what is lost.
     LyingJournal,
+}
+
+/// How a node with an empty directory finds its cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Entry {
+    /// `--voters` lists the nodes that form the cluster.
+    Founder,
+    /// `--voters` lists all machines, so the node joins and becomes a voter by itself.
+    Listed,
+    /// `--join` names all other machines.
+    Join,
 }
 
 /// How far the node is.
@@ -63,10 +75,18 @@ pub(crate) struct Plan {
     pub(crate) variant: Variant,
     /// How many machines there are.
     pub(crate) machines: usize,
+    /// How many of them form the cluster. The others are spare until they join.
+    pub(crate) founders: usize,
+    /// The level of `chronik.version` at which the cluster is formed.
+    pub(crate) initial_level: ChronikVersion,
     pub(crate) settings: Settings,
 }
 
 impl Plan {
+    fn name(&self, at: usize) -> &'static str {
+        NAMES[..self.machines].get(at).unwrap_or(&DOUBLE)
+    }
+
     /// How long a broker may be silent: mostly short, so that more happens in a run.
     pub(crate) fn session(&self) -> Duration {
         Duration::from_millis(self.session_ms().unwrap_or(1500))
@@ -152,6 +172,8 @@ pub(crate) struct Machine {
     /// A second process has claimed to be its node. If it came while that was starting, one of the two
     /// has to end.
     pub(crate) had_double: bool,
+    /// The removal of its node was requested, so the node may exit for that reason.
+    pub(crate) may_be_removed: bool,
     /// How often it got another disk, or its disk lost something.
     pub(crate) disk_changes: u64,
     /// With these words the node may refuse its disk, and gets an empty one for it.
@@ -163,13 +185,14 @@ impl Machine {
     pub(crate) fn new(plan: Plan, at: usize) -> Self {
         let disk = plan.configure(SimDisk::seeded(plan.seed ^ (at as u64) << 40));
         Self {
-            name: NAMES[at],
+            name: plan.name(at),
             host: Host::new(plan, at, disk.clone()),
             disk,
             starts: 1,
             restart_at: None,
             may_end: at >= plan.machines,
             had_double: false,
+            may_be_removed: false,
             disk_changes: 0,
             may_refuse: None,
             plan,
@@ -225,6 +248,11 @@ pub(crate) fn place(node: NodeId) -> usize {
     usize::try_from(node.get() - 1).unwrap_or(0)
 }
 
+/// The node that belongs on a machine.
+pub(crate) fn node_at(at: usize) -> NodeId {
+    NodeId::new(i32::try_from(at + 1).unwrap_or(0))
+}
+
 /// Where clients find the nodes.
 pub(crate) fn addresses(machines: usize) -> Vec<String> {
     let names = NAMES[..machines].iter();
@@ -251,6 +279,7 @@ struct State {
     is_off: bool,
     /// The place of the machine whose node it claims to be: its own, but for the double.
     poses_as: usize,
+    entry: Entry,
     /// How much its wall clock is wrong.
     skew_ms: i64,
     /// Settings beyond those of the plan.
@@ -275,6 +304,7 @@ impl Host {
             incarnation: 0,
             is_off: at >= plan.machines,
             poses_as: at,
+            entry: Entry::Founder,
             skew_ms: match plan.machines {
                 1 => 0,
                 _ => skew_of(&skew),
@@ -322,6 +352,15 @@ impl Host {
     /// The next node claims to be that of another machine.
     pub(crate) fn pose_as(&self, at: usize) {
         self.state().poses_as = at;
+    }
+
+    pub(crate) fn entry(&self) -> Entry {
+        self.state().entry
+    }
+
+    /// Takes effect at the next start.
+    pub(crate) fn set_entry(&self, entry: Entry) {
+        self.state().entry = entry;
     }
 
     /// The next nodes have this setting too.
@@ -412,7 +451,12 @@ impl Host {
     fn config(&self) -> NodeConfig {
         let Shared { plan, at, .. } = &*self.0;
         let id = (self.state().poses_as + 1).to_string();
-        let advertised = format!("{}:9092", NAMES[*at]);
+        let advertised = format!("{}:9092", plan.name(*at));
+        let entry = self.entry();
+        let internal_advertised = match entry {
+            Entry::Join => format!("{}:{INTERNAL_PORT}", plan.name(*at)),
+            Entry::Founder | Entry::Listed => String::new(),
+        };
         let internal = format!("0.0.0.0:{INTERNAL_PORT}");
         let settings = [
             ("node.id", &*id),
@@ -420,6 +464,10 @@ impl Host {
             ("listeners", "0.0.0.0:9092"),
             ("advertised.listeners", &*advertised),
             ("chronik.internal.listener", &*internal),
+            (
+                "chronik.internal.advertised.listener",
+                &*internal_advertised,
+            ),
             ("chronik.cluster.secret", "known to simulated nodes"),
             ("chronik.http.listener", ""),
             ("min.insync.replicas", plan.in_sync_min()),
@@ -457,14 +505,23 @@ impl Host {
         let mut config = NodeConfig::resolve(given).expect("the settings above are legal");
         config.metadata_snapshots = plan.metadata_snapshots();
         config.open_files_max = Some(plan.settings.open_files_max);
+        config.initial_level = plan.initial_level;
         if plan.machines > 1 {
             let voter = |(id, name): (i32, &&str)| Voter {
                 node_id: NodeId::new(id),
                 address: format!("{name}:{INTERNAL_PORT}"),
             };
-            config.voters = (1..).zip(&NAMES[..plan.machines]).map(voter).collect();
+            let all = (1..).zip(&NAMES[..plan.machines]).map(voter);
+            match entry {
+                Entry::Founder => config.voters = all.take(plan.founders).collect(),
+                Entry::Listed => config.voters = all.collect(),
+                Entry::Join => {
+                    let others = all.filter(|other| other.node_id != config.node_id);
+                    config.join = others.map(|other| other.address).collect();
+                }
+            }
             // For the first start: disks that are lost later must not make up another cluster.
-            let is_first = *at < plan.machines && self.state().incarnation == 1;
+            let is_first = *at < plan.founders && self.state().incarnation == 1;
             config.form_with_majority = is_first && plan.forms_with_majority();
         }
         config

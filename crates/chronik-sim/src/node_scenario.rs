@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use chronik_types::ChronikVersion;
 use tracing::Level;
 
 use crate::clients::Clients;
@@ -28,6 +29,8 @@ pub fn run(seed: u64, variant: Variant, level: Level) -> Report {
         seed,
         variant,
         machines: 1,
+        founders: 1,
+        initial_level: ChronikVersion::NEWEST,
         settings: match variant {
             Variant::Honest => Settings::draw(seed),
             // A second journal file would show the node what the first lacks, and this variant tests

@@ -14,6 +14,7 @@ use crate::clients::{Clients, Groups, KEYED, Keys, Made, Restless, Upkeep};
 use crate::event_log::EventLog;
 use crate::machine::{DATA_DIR, Plan, addresses};
 use crate::node_log::NodeLog;
+use crate::operation::Operations;
 use crate::panics;
 use crate::recorder::Recorder;
 use crate::world::{Stuck, World};
@@ -116,6 +117,7 @@ pub(crate) fn run(
         settings: plan.settings,
         recorder: recorder.clone(),
         addresses: addresses(plan.machines),
+        roster: world.roster.clone(),
         replicas: load.replicas,
         pause_max: load.pause_max,
         has_memory_topics: plan.has_memory_topics(),
@@ -125,6 +127,7 @@ pub(crate) fn run(
         restless: Restless::default(),
         keys: Keys::default(),
         made: Made::default(),
+        operations: Operations::default(),
     };
     // Hosts are poisoned by a panic, the recorder is not, and nothing else is used afterwards.
     let ended = catch_unwind(AssertUnwindSafe(|| scenario(&mut world, &clients)));

@@ -13,12 +13,13 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_io::fs::sim::Fault;
 use chronik_server::Inspector;
-use chronik_types::NodeId;
+use chronik_types::{ChronikVersion, NodeId};
 use tracing::Level;
 
 use crate::clients::Clients;
-use crate::cluster_scenario::{inspectors, is_whole, shown_by_all};
-use crate::machine::{DATA_DIR, Plan, Variant, place};
+use crate::cluster_scenario::{completion, inspectors, is_whole, schedule, shown_by_all};
+use crate::machine::{DATA_DIR, Entry, Plan, Variant, place};
+use crate::operation::{Operation, Response};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::world::{Stuck, World};
@@ -38,14 +39,27 @@ pub fn run(
     level: Level,
     steps: impl FnOnce(&mut Nodes<'_, '_>) -> Result<(), Stuck>,
 ) -> Report {
+    run_with_spares(seed, machines, machines, level, steps)
+}
+
+/// As [`run`], with `machines` in all, of which the first `founders` form the cluster.
+pub fn run_with_spares(
+    seed: u64,
+    founders: usize,
+    machines: usize,
+    level: Level,
+    steps: impl FnOnce(&mut Nodes<'_, '_>) -> Result<(), Stuck>,
+) -> Report {
     let plan = Plan {
         seed,
         variant: Variant::Honest,
         machines,
+        founders,
+        initial_level: ChronikVersion::NEWEST,
         settings: Settings::FIXED,
     };
     let load = Load {
-        replicas: i16::try_from(machines).unwrap_or(1),
+        replicas: i16::try_from(founders).unwrap_or(1),
         pause_max: 100,
     };
     run_scenario(plan, level, &load, |world, clients| {
@@ -67,7 +81,7 @@ impl Nodes<'_, '_> {
 
     /// Starts all nodes, and waits until they serve.
     pub fn start_all(&mut self) -> Result<(), Stuck> {
-        for at in 0..self.world.nodes().len() {
+        for at in self.world.roster.machines() {
             self.world.start_node_after(at, Duration::ZERO);
         }
         self.until_ready()
@@ -86,6 +100,12 @@ impl Nodes<'_, '_> {
     /// A node's network and disk stand still for a while.
     pub fn freeze(&mut self, node: NodeId, lasts: Duration) -> Result<(), Stuck> {
         self.world.stand_still(place(node), lasts)
+    }
+
+    /// Everything that two nodes send to each other for a while is lost without an error.
+    pub fn silence(&mut self, between: [NodeId; 2], lasts: Duration) -> Result<(), Stuck> {
+        let [one, other] = between.map(|node| self.world.machines[place(node)].name);
+        self.world.hold_for(&[(one, other)], lasts, true)
     }
 
     /// All nodes have this setting from their next start on.
@@ -116,6 +136,53 @@ impl Nodes<'_, '_> {
             disk.heal(fault);
         }
         ran
+    }
+}
+
+/// Cluster operations.
+impl Nodes<'_, '_> {
+    /// A spare machine, or that of a removed node, joins with an empty disk.
+    pub fn join(&mut self, node: NodeId, entry: Entry) {
+        self.world.join(place(node), entry);
+    }
+
+    /// Kills a node and takes its machine out of service.
+    pub fn retire(&mut self, node: NodeId) {
+        self.world.retire(place(node));
+        self.world.kill(place(node));
+    }
+
+    /// Starts a machine that is out of service with its old disk.
+    pub fn restore(&mut self, node: NodeId) {
+        self.world.restore(place(node));
+    }
+
+    /// Requests an operation, again while the cluster is busy or has no controller.
+    pub fn operate(&mut self, operation: Operation) -> Result<Response, Stuck> {
+        const HOST: &str = "cluster-operator";
+        if !self.world.is_taken(HOST) {
+            self.world
+                .start(HOST, self.clients.clone().run_operations());
+        }
+        schedule::insist(self.world, &self.clients.operations, operation)
+    }
+
+    /// Waits until all accepted operations are complete and the cluster is healthy.
+    pub fn until_operations_complete(&mut self) -> Result<Arc<MetadataImage>, Stuck> {
+        let operations = &self.clients.operations;
+        let waited = self.world.until("operations do not complete", |world| {
+            completion::is_complete(world, operations)
+        });
+        waited.inspect_err(|_| completion::report(self.world, operations))?;
+        self.until_whole()
+    }
+
+    /// The voters, as the first running node knows them.
+    #[must_use]
+    pub fn voters(&self) -> Vec<NodeId> {
+        let nodes = inspectors(self.world);
+        let voters = nodes.iter().take(1).flat_map(Inspector::voters);
+        voters.map(|voter| voter.node_id).collect()
     }
 }
 
@@ -157,7 +224,7 @@ impl Nodes<'_, '_> {
         })
     }
 
-    /// What all three nodes show, as soon as they vote and every partition is led and in sync.
+    /// What all nodes in service show, as soon as they vote and every partition is led and in sync.
     pub fn until_whole(&mut self) -> Result<Arc<MetadataImage>, Stuck> {
         let otherwise = "not all partitions are led and in sync everywhere";
         self.world.until(otherwise, is_whole)?;

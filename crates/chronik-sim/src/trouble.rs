@@ -101,6 +101,12 @@ pub(crate) fn coin(rng: &Rng) -> bool {
     rng.below(2) == 0
 }
 
+/// One of these, unless there is none.
+pub(crate) fn pick<T: Clone>(rng: &Rng, values: &[T]) -> Option<T> {
+    let index = usize::try_from(rng.below(values.len().max(1) as u64)).ok()?;
+    values.get(index).cloned()
+}
+
 /// A time of `min` to `max` milliseconds.
 pub(crate) fn millis(rng: &Rng, min: u64, max: u64) -> Duration {
     Duration::from_millis(min + rng.below(max - min + 1))

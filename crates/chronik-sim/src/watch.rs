@@ -3,13 +3,16 @@
 //! I2: a replica's high watermark never goes back within a leader epoch. I3: a leader epoch of a
 //! partition has one leader, in one life. I4: nodes that have applied the same entry show the same
 //! image, and none goes back. I6: who is in sync has on stable storage what its leader calls committed.
+//! Below level 2 of `chronik.version`, an image holds nothing that level 1 cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::{MetadataDelta, MetadataImage, PartitionRegistration};
+use chronik_controller::{Drain, MetadataDelta, MetadataImage, PartitionRegistration};
 use chronik_server::Replica;
-use chronik_types::{Durability, LeaderEpoch, LogIndex, NodeId, Offset, PartitionId, TopicId};
+use chronik_types::{
+    ChronikVersion, Durability, LeaderEpoch, LogIndex, NodeId, Offset, PartitionId, TopicId,
+};
 
 use crate::machine::{Machine, place};
 use crate::recorder::Recorder;
@@ -32,6 +35,17 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    /// The newest image that any node has shown.
+    pub(crate) fn newest(&self) -> Option<&Arc<MetadataImage>> {
+        self.images.values().next_back()
+    }
+
+    /// Whether a removal of this node was ever completed.
+    pub(crate) fn was_removed(&self, node: NodeId) -> bool {
+        let mut intents = self.images.values().rev().map(|i| i.node_intent(node));
+        intents.any(|intent| matches!(intent.drain, Drain::Removed(_)))
+    }
+
     pub(crate) fn look(&mut self, machines: &[Machine], recorder: &Recorder) {
         let mut all = BTreeMap::new();
         for (at, machine) in machines.iter().enumerate() {
@@ -129,6 +143,12 @@ impl Watch {
         if !self.images.contains_key(&applied) {
             if let Some((_, last)) = self.images.range(..applied).next_back() {
                 tell_partitions(last, image, recorder);
+                note_intents(last, image, recorder);
+            }
+            let has_intents = image.node_intents().count() + image.planned_move_count() > 0;
+            if has_intents && !image.has_level(ChronikVersion::Operations) {
+                let text = format!("entry {applied} has records of level 2 before the upgrade");
+                recorder.violation(text);
             }
             self.images.insert(applied, Arc::clone(image));
         }
@@ -192,6 +212,14 @@ fn shown(machine: &Machine) -> Option<Arc<MetadataImage>> {
     machine.inspector()?.image()
 }
 
+fn note_intents(before: &MetadataImage, image: &MetadataImage, recorder: &Recorder) {
+    for (node, intent) in image.node_intents() {
+        if intent != before.node_intent(node) {
+            recorder.note(format_args!("node {node} has {intent:?}"));
+        }
+    }
+}
+
 /// What the controller has decided about partitions since the image before.
 fn tell_partitions(before: &MetadataImage, image: &MetadataImage, recorder: &Recorder) {
     for (topic, change) in MetadataDelta::between(before, image).topics {
@@ -208,12 +236,13 @@ fn tell_partitions(before: &MetadataImage, image: &MetadataImage, recorder: &Rec
             };
             let leader: Vec<_> = state.leader.into_iter().collect();
             recorder.note(format_args!(
-                "{}-{id} is led by [{}] in epoch {}, in sync [{}], eligible [{}]",
+                "{}-{id} is led by [{}] in epoch {}, in sync [{}], eligible [{}], replicas [{}]",
                 topic.name,
                 nodes(&leader),
                 state.leader_epoch,
                 nodes(&state.isr),
-                nodes(&state.elr)
+                nodes(&state.elr),
+                nodes(&state.replicas)
             ));
         }
     }

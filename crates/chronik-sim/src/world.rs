@@ -11,10 +11,12 @@ use chronik_io::fs::sim::{Fault, FaultId};
 use chronik_io::fs::{Disk as _, SimDisk};
 use chronik_io::net::{Bandwidth, set_bandwidth};
 use chronik_io::{ExitCode, Rng};
+use chronik_types::NodeId;
 
 use crate::clients::{Clients, Groups};
-use crate::machine::{DATA_DIR, INTERNAL_PORT, Life, Machine, Plan};
+use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Life, Machine, Plan, node_at, place};
 use crate::recorder::Recorder;
+use crate::roster::Roster;
 use crate::trouble::{Trouble, coin, millis};
 use crate::watch::Watch;
 
@@ -44,6 +46,7 @@ pub(crate) struct World<'a> {
     pub(crate) sim: turmoil::Sim<'a>,
     /// Those of the nodes, and in a cluster one more, for a second process that claims to be one.
     pub(crate) machines: Vec<Machine>,
+    pub(crate) roster: Roster,
     pub(crate) recorder: Recorder,
     pub(crate) rng: Rng,
     pub(crate) plan: Plan,
@@ -84,6 +87,7 @@ impl World<'_> {
         Self {
             sim,
             machines,
+            roster: Roster::new(plan.founders),
             recorder: recorder.clone(),
             rng: Rng::seeded(plan.seed ^ 0x5eed),
             plan,
@@ -127,12 +131,45 @@ impl World<'_> {
         self.hold_back();
         let longest = if coin(&self.rng) { 50 } else { 5_000 };
         let mut last = Duration::ZERO;
-        for at in 0..self.plan.machines {
+        for at in 0..self.plan.founders {
             let wait = millis(&self.rng, 0, longest);
             self.start_node_after(at, wait);
             last = last.max(wait);
         }
         last
+    }
+
+    /// A machine that is out of service joins the cluster with an empty disk.
+    pub(crate) fn join(&mut self, at: usize, entry: Entry) {
+        if self.machines[at].starts > 0 {
+            self.machines[at].replace_disk();
+        }
+        self.machines[at].host.set_entry(entry);
+        self.note_of(at, &format!("joins: {entry:?}"));
+        self.restore(at);
+    }
+
+    /// The machine's node is not restarted once it is down.
+    pub(crate) fn retire(&mut self, at: usize) {
+        self.note_of(at, "is out of service");
+        self.roster.remove(at);
+        self.machines[at].restart_at = Some(Duration::MAX);
+    }
+
+    /// A machine that is out of service starts with the disk that it has.
+    pub(crate) fn restore(&mut self, at: usize) {
+        self.roster.insert(at);
+        self.start_node_after(at, Duration::ZERO);
+    }
+
+    /// The node may exit as removed from now on. The founders list all machines, because a founder with
+    /// an empty disk may no longer find another one.
+    pub(crate) fn expect_removal(&mut self, node: NodeId) {
+        self.machines[place(node)].may_be_removed = true;
+        let hosts = self.nodes().iter().map(|machine| &machine.host);
+        for host in hosts.filter(|host| host.entry() == Entry::Founder) {
+            host.set_entry(Entry::Listed);
+        }
     }
 
     pub(crate) fn start(
@@ -366,6 +403,8 @@ impl World<'_> {
         let double = self.plan.machines;
         self.machines[double].replace_disk();
         self.machines[double].host.pose_as(at);
+        let entry = self.machines[at].host.entry();
+        self.machines[double].host.set_entry(entry);
         self.machines[at].had_double = true;
         self.switch_on(double);
         let ran = self.run_for(lasts);
@@ -381,7 +420,9 @@ impl World<'_> {
     }
 
     fn cut_power_at(&mut self, at: usize, operation: u64) -> Result<(), Stuck> {
-        self.until_started(at)?;
+        if !self.until_started(at)? {
+            return Ok(());
+        }
         self.machines[at].may_end = true;
         self.machines[at].disk.crash_after_ops(operation);
         let starts = self.machines[at].starts;
@@ -398,7 +439,9 @@ impl World<'_> {
     }
 
     fn stop_cleanly(&mut self, at: usize) -> Result<(), Stuck> {
-        self.until_started(at)?;
+        if !self.until_started(at)? {
+            return Ok(());
+        }
         self.machines[at].host.ask_to_stop();
         let started = self.machines[at].starts;
         self.until("a clean stop does not end", |world| {
@@ -441,15 +484,18 @@ impl World<'_> {
         }
     }
 
-    fn until_started(&mut self, at: usize) -> Result<(), Stuck> {
+    /// Returns false if the machine is out of service instead.
+    fn until_started(&mut self, at: usize) -> Result<bool, Stuck> {
         self.until("a node is not restarted", |world| {
-            world.machines[at].restart_at.is_none()
-        })
+            world.machines[at].restart_at.is_none() || !world.roster.contains(at)
+        })?;
+        Ok(self.roster.contains(at))
     }
 
     pub(crate) fn until_ready(&mut self) -> Result<(), Stuck> {
         self.until("not all nodes become ready", |world| {
-            world.nodes().iter().all(Machine::is_ready)
+            let mut in_service = world.roster.machines().into_iter();
+            in_service.all(|at| world.machines[at].is_ready())
         })
     }
 
@@ -526,6 +572,16 @@ impl World<'_> {
         let machine = &self.machines[at];
         let (name, may_end, had_double) = (machine.name, machine.may_end, machine.had_double);
         let life = machine.host.life();
+        // The same exit code ends a process that a double has replaced.
+        let is_removed = || !had_double || self.watch.was_removed(node_at(at));
+        if let Life::Ended(ExitCode::Replaced, reason) = &life
+            && machine.may_be_removed
+            && is_removed()
+        {
+            self.retire(at);
+            self.down(at, &format!("removed: {reason}"), Gone::Refusing);
+            return Ok(());
+        }
         if let Life::Ended(_, reason) | Life::Refused(reason) = &life
             && machine
                 .may_refuse

@@ -36,6 +36,15 @@ pub(crate) fn supported() -> Vec<SupportedFeature> {
     SUPPORTED.iter().map(feature).collect()
 }
 
+/// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature.
+pub(crate) fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
+    let level = |feature: &Feature| match feature.name {
+        ChronikVersion::NAME => (feature.name.to_owned(), chronik as i16),
+        name => (name.to_owned(), feature.max),
+    };
+    SUPPORTED.iter().map(level).collect()
+}
+
 /// Whether this node works at the levels of a cluster, which registers no other.
 pub(crate) fn suffice(image: &MetadataImage) -> bool {
     image.features().iter().all(|(name, level)| {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use chronik_raft::SnapshotLimits;
-use chronik_types::{Durability, NodeId};
+use chronik_types::{ChronikVersion, Durability, NodeId};
 
 use super::{SessionTiming, Voter};
 
@@ -107,6 +107,8 @@ pub struct NodeConfig {
     pub metadata_snapshots: SnapshotLimits,
     /// The limit of file descriptors; `None` asks the operating system. Only the simulation sets it.
     pub open_files_max: Option<usize>,
+    /// The level of `chronik.version` of a cluster formed now. Only the simulation lowers it.
+    pub initial_level: ChronikVersion,
     /// Every setting's text and where it came from, by name: for DescribeConfigs, and for the
     /// broker-wide defaults of topic settings.
     pub values: BTreeMap<&'static str, (String, Source)>,
@@ -258,6 +260,7 @@ impl NodeConfig {
                 .filter(|bytes| *bytes > 0),
             metadata_snapshots: SnapshotLimits::default(),
             open_files_max: None,
+            initial_level: ChronikVersion::NEWEST,
             listeners,
             values,
         })

@@ -32,7 +32,7 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::peer;
-use crate::settings::features::{SUPPORTED, supported};
+use crate::settings::features::{initial_levels, supported};
 use crate::telemetry::health::Stage;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -325,10 +325,7 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     let request = ControllerRequest::CreateCluster(CreateCluster {
         cluster_id,
         default_durability: node.config.durability,
-        features: SUPPORTED
-            .iter()
-            .map(|feature| (feature.name.to_owned(), feature.max))
-            .collect(),
+        features: initial_levels(node.config.initial_level),
     });
     let (index, response) = submit(node, request).await?;
     match response {

@@ -59,10 +59,10 @@ impl Clients {
                 break;
             }
             let mut askers = JoinSet::new();
-            for (process, address) in (72..).zip(&self.addresses) {
+            for (process, at) in (72..).zip(self.roster.machines()) {
                 let name = format!("made-{number}");
                 let asker = self.clone();
-                askers.spawn(asker.write_first(process, address.clone(), name));
+                askers.spawn(asker.write_first(process, at, name));
             }
             askers.join_all().await;
         }
@@ -70,12 +70,12 @@ impl Clients {
     }
 
     /// Asks one node for the topic and writes a record to it, until that has worked.
-    async fn write_first(self, process: u32, address: String, name: String) {
+    async fn write_first(self, process: u32, at: usize, name: String) {
         let mut tries = 0;
-        while !self.is_stopping() {
+        while !self.is_stopping() && self.roster.contains(at) {
             tries += 1;
             let value = Value(u64::from(process) << 32 | tries);
-            match self.try_first(&address, &name, value).await {
+            match self.try_first(&self.addresses[at], &name, value).await {
                 Ok(()) => return,
                 Err(error) => self
                     .recorder
@@ -164,7 +164,8 @@ impl Clients {
         // So long after the last change all nodes tell the same.
         sleep(Duration::from_secs(1)).await;
         for name in &names {
-            for address in &self.addresses {
+            for at in self.roster.machines() {
+                let address = &self.addresses[at];
                 match self.ask_for(address, name, false).await {
                     Ok(Some(told)) => self.compare_told(address, name, told),
                     Ok(None) => {

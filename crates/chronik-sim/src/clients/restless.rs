@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Clients, PARTITIONS, content, partitions};
-use crate::machine::wall_millis;
+use crate::machine::{node_at, wall_millis};
 use crate::trouble::{coin, millis};
 
 pub(crate) const RESTLESS: &str = "restless";
@@ -106,8 +106,10 @@ impl Clients {
 
     /// To two nodes or to three, or back from a move that is under way.
     async fn reassign(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
-        let any = || usize::try_from(rng.below(3)).unwrap_or(0);
-        let nodes = (1..=3).cycle().skip(any()).take(2 + usize::from(coin(rng)));
+        let machines = self.roster.machines();
+        let any = || usize::try_from(rng.below(machines.len() as u64)).unwrap_or(0);
+        let nodes = machines.iter().map(|at| node_at(*at).get()).cycle();
+        let nodes = nodes.skip(any()).take(2 + usize::from(coin(rng)));
         let replicas = (rng.below(5) > 0).then(|| nodes.collect());
         self.recorder.note(format_args!(
             "{RESTLESS}-{partition} is to move to {replicas:?}"
@@ -122,7 +124,7 @@ impl Clients {
             }],
             ..Default::default()
         };
-        let connection = Connection::connect(&self.addresses[any()]).await?;
+        let connection = Connection::connect(&self.addresses[machines[any()]]).await?;
         connection.call(&request, 0).await.map(drop)
     }
 

@@ -7,11 +7,13 @@ use chronik_controller::MetadataImage;
 use chronik_io::Rng;
 use chronik_types::PartitionId;
 
+use super::completion::voters_match;
 use super::disks::{self, Damage};
-use super::{NODES, all_vote, inspectors, is_whole, strangers};
+use super::redundancy::is_directory_known;
+use super::{inspectors, is_whole, strangers};
 use crate::clients::TOPIC;
 use crate::machine::{Machine, place, skew_of};
-use crate::trouble::{Trouble, coin, millis};
+use crate::trouble::{Trouble, coin, millis, pick};
 use crate::world::{Link, Stuck, World};
 
 /// A kind of trouble.
@@ -170,7 +172,7 @@ impl Fault {
             },
             Kind::Power => {
                 let mut at = match world.rng.below(5) {
-                    0 => (0..NODES).collect(),
+                    0 => world.roster.machines(),
                     1 => vec![leader(world)],
                     2 => vec![controller(world)],
                     3 => vec![leader(world), controller(world)],
@@ -235,9 +237,10 @@ impl Fault {
     /// One machine without the others, or one link; one way or both.
     fn cut(world: &World<'_>) -> Self {
         let at = somebody(world);
-        let mut others: Vec<_> = (0..NODES).filter(|other| *other != at).collect();
+        let mut others = world.roster.machines();
+        others.retain(|other| *other != at);
         if coin(&world.rng) {
-            others.remove(usize::from(coin(&world.rng)));
+            others = Vec::from_iter(pick(&world.rng, &others));
         }
         let name = |at: usize| world.machines[at].name;
         let out = others.iter().map(|other| (name(at), name(*other)));
@@ -321,7 +324,7 @@ impl Fault {
 /// All links between a machine and the others, both ways.
 fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
     let name = |at: usize| world.machines[at].name;
-    let others = (0..NODES).filter(|other| *other != at);
+    let others = (0..world.nodes().len()).filter(|other| *other != at);
     let both = others.flat_map(|other| [(name(at), name(other)), (name(other), name(at))]);
     both.collect()
 }
@@ -340,23 +343,11 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
     let nodes = inspectors(world);
     let all_know = nodes.iter().all(|node| {
         let image = node.image();
-        image.is_some_and(|image| others_have_all(&image) && all_vote(node, &image))
+        image.is_some_and(|image| others_have_all(&image) && voters_match(world, node, &image))
     });
-    // A disk that came lately counts once the metadata has it.
-    let voters = nodes
-        .iter()
-        .find_map(|node| Some(node.voters()).filter(|v| !v.is_empty()));
-    let is_known = |machine: &Machine| {
-        let member = machine.inspector().and_then(|node| node.member());
-        machine.disk_changes == 0
-            || member.is_some_and(|member| voters.iter().flatten().any(|voter| *voter == member))
-    };
-    let mut others = world
-        .nodes()
-        .iter()
-        .enumerate()
-        .filter(|(other, _)| *other != at);
-    !nodes.is_empty() && all_know && others.all(|(_, machine)| is_known(machine))
+    let mut machines = world.roster.machines().into_iter();
+    let are_known = machines.all(|other| other == at || is_directory_known(world, other));
+    !nodes.is_empty() && all_know && are_known
 }
 
 /// Whether everybody knows that the node of a machine is gone, or has come back.
@@ -389,7 +380,7 @@ fn longer_than_session(world: &World<'_>) -> Duration {
     millis(&world.rng, session, session * 3 / 2)
 }
 
-fn somebody(world: &World<'_>) -> usize {
+pub(super) fn somebody(world: &World<'_>) -> usize {
     match world.rng.below(3) {
         0 => leader(world),
         1 => controller(world),
@@ -398,7 +389,7 @@ fn somebody(world: &World<'_>) -> usize {
 }
 
 pub(super) fn any(world: &World<'_>) -> usize {
-    usize::try_from(world.rng.below(NODES as u64)).unwrap_or(0)
+    pick(&world.rng, &world.roster.machines()).unwrap_or(0)
 }
 
 /// Where the first partition is led, as far as somebody knows.
@@ -409,10 +400,11 @@ fn leader(world: &World<'_>) -> usize {
         let topic = image.topic(TOPIC)?;
         topic.partition(PartitionId::new(0))?.leader
     });
-    leader.map_or(fallback, place)
+    let leader = leader.map(place).filter(|at| world.roster.contains(*at));
+    leader.unwrap_or(fallback)
 }
 
-fn controller(world: &World<'_>) -> usize {
+pub(super) fn controller(world: &World<'_>) -> usize {
     let fallback = any(world);
     let leads = |machine: &Machine| machine.inspector().is_some_and(|node| node.is_controller());
     let found = world.nodes().iter().position(leads);

@@ -96,7 +96,11 @@ fn until_whole(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
 pub(super) fn lose_majority(world: &mut World<'_>) -> Result<(), Stuck> {
     until_whole(world, "the cluster is not whole before two disks are lost")?;
     let survivor = any(world);
-    let lost = (0..world.nodes().len()).filter(|at| *at != survivor);
+    let lost = world
+        .roster
+        .machines()
+        .into_iter()
+        .filter(|at| *at != survivor);
     let lost: Vec<_> = lost.map(|at| (at, world.lose_disk(at))).collect();
     let begun = world.recorder.noted();
     world.run_for(millis(&world.rng, 8_000, 12_000))?;

@@ -10,7 +10,7 @@ use chronik_server::Replica;
 use chronik_types::Offset;
 
 use super::compacted::records;
-use super::{NODES, replicas};
+use super::replicas;
 use crate::clients::{Clients, KEYED, KeyedRecord, LastRecords, value_of};
 use crate::world::World;
 
@@ -25,7 +25,9 @@ pub(super) fn compare(world: &World<'_>, clients: &Clients) {
                 .violation(format_args!("I11: {KEYED} cannot be read: {error}")),
         }
     }
-    if found.len() != NODES {
+    let topic = world.watch.newest().and_then(|image| image.topic(KEYED));
+    let partition = topic.and_then(|topic| topic.partitions().next());
+    if Some(found.len()) != partition.map(|(_, state)| state.replicas.len()) {
         let text = format!("I2: {} replicas of {KEYED} are there", found.len());
         world.recorder.violation(text);
     }

@@ -6,6 +6,7 @@ mod classes;
 mod clients;
 mod distance;
 mod metadata;
+mod operations;
 mod quorum;
 mod start;
 
@@ -38,6 +39,11 @@ fn run(
     steps: impl FnOnce(&mut Nodes<'_, '_>) -> Result<(), Stuck>,
 ) -> Report {
     let report = steered::run(seed, nodes, level, steps);
+    assert_clean(seed, &report);
+    report
+}
+
+fn assert_clean(seed: u64, report: &Report) {
     if !report.violations.is_empty() {
         println!("{}", report.log.text());
     }
@@ -47,7 +53,6 @@ fn run(
         report.summary(),
         report.violations
     );
-    report
 }
 
 fn on_three(seeds: RangeInclusive<u64>, steps: impl Fn(&mut Nodes<'_, '_>) -> Result<(), Stuck>) {

@@ -1,0 +1,94 @@
+//! Which faults and operations the cluster promises to survive, as its size changes.
+//!
+//! A machine is *impaired* while it is dead for good, or while the metadata does not yet have its new
+//! directory. At most one machine is impaired at a time, and only while two other voters are sure to
+//! keep their votes. A disk loses data only while every partition has two replicas or more.
+
+use std::collections::BTreeSet;
+
+use chronik_controller::{Drain, MetadataImage};
+use chronik_server::Inspector;
+
+use super::inspectors;
+use crate::machine::{node_at, place};
+use crate::operation::Operations;
+use crate::world::World;
+
+/// The quorum keeps a majority beside one impaired voter with this many others.
+const HEALTHY_VOTERS_MIN: usize = 2;
+
+/// Whether the node of a machine may be killed for good, or lose its directory.
+pub(super) fn may_impair(world: &World<'_>, operations: &Operations, at: usize) -> bool {
+    impaired(world).iter().all(|other| *other == at) && has_majority(world, operations, &[at])
+}
+
+/// Whether the node of a machine may be asked to give up its vote.
+pub(super) fn may_take_vote(world: &World<'_>, operations: &Operations, at: usize) -> bool {
+    let mut absent = impaired(world);
+    if absent.is_empty() {
+        return true;
+    }
+    absent.push(at);
+    has_majority(world, operations, &absent)
+}
+
+/// Whether every partition has another replica, now and after its move.
+pub(super) fn is_replicated(image: &MetadataImage) -> bool {
+    image.topics().all(|topic| {
+        topic.partitions().all(|(id, state)| {
+            let afterwards = image.final_replicas(topic.id, id, state);
+            state.replication_factor() > 1 && afterwards.len() > 1
+        })
+    })
+}
+
+/// The machines whose nodes vote, as all running nodes agree, and are not about to lose their votes.
+pub(super) fn lasting_voters(world: &World<'_>, operations: &Operations) -> BTreeSet<usize> {
+    let views: Vec<_> = inspectors(world).iter().map(Inspector::voters).collect();
+    let (Some(image), Some(first)) = (world.watch.newest(), views.first()) else {
+        return BTreeSet::new();
+    };
+    let lasting = first.iter().filter(|voter| {
+        let intent = image.node_intent(voter.node_id);
+        views.iter().all(|view| view.contains(*voter))
+            && intent.vote != Some(false)
+            && intent.drain != Drain::Removing
+            && !operations.may_take_vote_of(voter.node_id)
+    });
+    lasting.map(|voter| place(voter.node_id)).collect()
+}
+
+fn has_majority(world: &World<'_>, operations: &Operations, absent: &[usize]) -> bool {
+    let voters = lasting_voters(world, operations);
+    voters.iter().filter(|at| !absent.contains(at)).count() >= HEALTHY_VOTERS_MIN
+}
+
+/// The machine whose node is registered, but dead for good.
+pub(super) fn dead(world: &World<'_>) -> Option<usize> {
+    let registered = world.watch.newest()?.brokers();
+    let mut machines = registered.map(|broker| place(broker.node));
+    machines.find(|at| !world.roster.contains(*at))
+}
+
+fn impaired(world: &World<'_>) -> Vec<usize> {
+    let in_service = world.roster.machines().into_iter();
+    let unknown = in_service.filter(|at| !is_directory_known(world, *at));
+    unknown.chain(dead(world)).collect()
+}
+
+/// Whether the registration and the vote of a machine's node, if any, are those of its present directory.
+pub(super) fn is_directory_known(world: &World<'_>, at: usize) -> bool {
+    let machine = &world.machines[at];
+    if machine.disk_changes == 0 && !machine.had_double {
+        return true;
+    }
+    let member = machine.inspector().and_then(|node| node.member());
+    let registered = world.watch.newest().and_then(|i| i.broker(node_at(at)));
+    let (Some(member), Some(registered)) = (member, registered) else {
+        return false;
+    };
+    let nodes = inspectors(world);
+    let mut voters = nodes.iter().flat_map(Inspector::voters);
+    registered.directory_id == member.directory_id
+        && voters.all(|voter| voter.node_id != member.node_id || voter == member)
+}
