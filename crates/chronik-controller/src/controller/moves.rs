@@ -176,11 +176,12 @@ fn stop_draining(
     records: &mut Vec<MetadataRecord>,
 ) {
     let before = image.node_intent(node);
-    // A removal that has asked for the vote and not got it yet leaves it with the node.
+    // A removal that has asked for the vote and not got it yet leaves it with the node. Raft may be
+    // taking it at this moment, so the intent must ask for it back.
     let keeps_vote = before.drain == Drain::Removing && controller.voters.contains(&node);
     let intent = NodeIntent {
         drain: Drain::Off,
-        vote: before.vote.filter(|_| !keeps_vote),
+        vote: before.vote.map(|votes| votes || keeps_vote),
         ..before
     };
     set_intent(image, node, intent, records);

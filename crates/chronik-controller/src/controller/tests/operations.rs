@@ -360,7 +360,7 @@ fn a_cancelled_removal_leaves_the_vote_with_the_node() {
     world.settle();
     assert_eq!(world.image.node_intent(node(3)).vote, Some(false));
     world.accept(Operation::Undrain(node(3)));
-    assert_eq!(world.image.node_intent(node(3)).vote, None);
+    assert_eq!(world.image.node_intent(node(3)).vote, Some(true));
 }
 
 #[test]
