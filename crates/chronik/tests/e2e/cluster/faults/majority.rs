@@ -65,7 +65,13 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     let emptied = "node 2 and node 3 started with an empty data directory";
     assert!(text.contains(emptied), "{text}");
 
+    // The same if the node is killed while the request waits.
+    let mut socket = wire::connect(&cluster.address(2));
+    socket.write_all(&metadata).unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     cluster.kill(2);
+    let error = socket.read(&mut [0]).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     cluster.empty(2);
     std::fs::rename(&kept[0], cluster.data_dir(2)).unwrap();
     cluster.restart(2);
