@@ -8,12 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{NodeId, PartitionId, TopicId};
 
 use super::operations::{partition_in, refuse, set_intent, topic_named};
-use super::{Controller, election, reassignments, voters};
+use super::{Controller, election, elections, reassignments, voters};
 use crate::image::{MetadataImage, TopicImage};
-use crate::intent::{Drain, MoveCause, NodeIntent};
+use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 use crate::operation::{Advanced, Move, Plan, Unplaced};
 use crate::record::{MetadataRecord, PartitionRegistration};
 use crate::response::ItemResult;
@@ -48,7 +48,7 @@ pub(super) fn advance(
 ) -> Advanced {
     let mut advanced = Advanced::default();
     let is_active = |node| image.is_active(node);
-    let (mut copying, mut queued) = (0, Vec::new());
+    let (mut copying, mut queued, mut has_rebalanced) = (0, Vec::new(), false);
     for (topic, id, planned) in image.planned_moves() {
         let Some(topic) = image.topic_by_id(topic) else {
             continue;
@@ -71,10 +71,23 @@ pub(super) fn advance(
             copying += usize::from(copies && can_run);
         } else if records.len() < RECORDS_MAX {
             let rules = election(image, &topic.name, &is_active, None);
-            push_change(topic, id, rules.prefer(state), records);
+            match planned.cause {
+                MoveCause::Rebalance => has_rebalanced = true,
+                _ => push_change(topic, id, rules.prefer(state), records),
+            }
             push_end(topic, id, records);
             advanced.finished += 1;
         }
+    }
+    // Every change of leader costs clients a retry, so a rebalance makes all of them at its end.
+    if has_rebalanced && advanced.finished as usize == image.planned_move_count() {
+        let elected = records.iter().filter_map(|record| match record {
+            MetadataRecord::PartitionChanged {
+                topic, partition, ..
+            } => Some((*topic, *partition)),
+            _ => None,
+        });
+        elect_preferred(image, &elected.collect(), records);
     }
     for (topic, id, state, target, copies) in queued {
         if records.len() >= RECORDS_MAX {
@@ -92,6 +105,36 @@ pub(super) fn advance(
         advanced.removed = complete_removals(controller, image, records);
     }
     advanced
+}
+
+/// Gives all partitions but `except` their preferred leaders: the first ones at once, the others as
+/// planned moves without a change of replicas, which complete in batches.
+pub(super) fn elect_preferred(
+    image: &MetadataImage,
+    except: &BTreeSet<(TopicId, PartitionId)>,
+    records: &mut Vec<MetadataRecord>,
+) {
+    let (is_active, mut elected) = (|node| image.is_active(node), 0);
+    for topic in image.topics() {
+        let rules = election(image, &topic.name, &is_active, None);
+        for (partition, state) in topic.partitions() {
+            let stays = state.leader.is_some() && !except.contains(&(topic.id, partition));
+            let Some(change) = rules.prefer(state).filter(|_| stays) else {
+                continue;
+            };
+            elected += 1;
+            if elected <= elections::MOVED_AT_ONCE {
+                push_change(topic, partition, Some(change), records);
+                continue;
+            }
+            let (target, cause) = (state.replicas.clone(), MoveCause::Reassign);
+            records.push(MetadataRecord::MovePlanned {
+                topic: topic.id,
+                partition,
+                planned: Some(PlannedMove { target, cause }),
+            });
+        }
+    }
 }
 
 /// Takes the vote from nodes that are being removed and have no replicas, and then unregisters them.

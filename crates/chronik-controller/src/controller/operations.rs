@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId};
 
 use super::topics::check_replicas;
-use super::{Controller, election, elections, moves, voters};
+use super::{Controller, election, moves, voters};
 use crate::image::{MetadataImage, TopicImage};
-use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
+use crate::intent::{Drain, MoveCause, NodeIntent};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::Planner;
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -108,42 +108,11 @@ fn rebalance(
         planner.rebalance();
     }
     let plan = queue(planner, MoveCause::Rebalance, records);
-    if idle.is_ok() {
-        elect_preferred(image, &plan, records);
+    // Otherwise the last move to complete does this.
+    if idle.is_ok() && plan.moves.is_empty() {
+        moves::elect_preferred(image, &BTreeSet::new(), records);
     }
     Ok(plan)
-}
-
-/// Gives the partitions that do not move their preferred leaders: the first ones at once, the others as
-/// planned moves without a change of replicas, which complete in batches.
-fn elect_preferred(image: &MetadataImage, plan: &Plan, records: &mut Vec<MetadataRecord>) {
-    let moving: BTreeSet<_> = plan
-        .moves
-        .iter()
-        .map(|m| (m.topic.as_str(), m.partition))
-        .collect();
-    let (is_active, mut elected) = (|node| image.is_active(node), 0);
-    for topic in image.topics() {
-        let rules = election(image, &topic.name, &is_active, None);
-        for (partition, state) in topic.partitions() {
-            let stays =
-                state.leader.is_some() && !moving.contains(&(topic.name.as_str(), partition));
-            let Some(change) = rules.prefer(state).filter(|_| stays) else {
-                continue;
-            };
-            elected += 1;
-            if elected <= elections::MOVED_AT_ONCE {
-                moves::push_change(topic, partition, Some(change), records);
-                continue;
-            }
-            let (target, cause) = (state.replicas.clone(), MoveCause::Rebalance);
-            records.push(MetadataRecord::MovePlanned {
-                topic: topic.id,
-                partition,
-                planned: Some(PlannedMove { target, cause }),
-            });
-        }
-    }
 }
 
 fn queue(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<MetadataRecord>) -> Plan {

@@ -58,7 +58,7 @@ fn is_catching_up(image: &MetadataImage, topic: &TopicImage) -> bool {
 }
 
 /// The partition with one replica more: where the disk has room, in another rack if there is one, where
-/// the fewest replicas are. It becomes the preferred leader if the first replica has more to lead: what a
+/// the fewest replicas of the topic are, then the fewest of all. It becomes the preferred leader if the first replica has more to lead: what a
 /// lone node was created with would else be led by that node for ever.
 fn add_replica(
     image: &MetadataImage,
@@ -79,7 +79,10 @@ fn add_replica(
         .filter(|broker| !has(broker.node))
         .min_by_key(|broker| {
             let is_last = (broker.disk_full, is_rack_taken(broker));
-            (is_last, image.replica_count(broker.node), broker.node)
+            let states = topic.partitions();
+            let of_topic = states.filter(|(_, state)| state.replicas.contains(&broker.node));
+            let counts = (of_topic.count(), image.replica_count(broker.node));
+            (is_last, counts, broker.node)
         })?
         .node;
     let mut after = before.clone();

@@ -122,17 +122,25 @@ impl Planner<'_> {
         }
     }
 
-    /// The replica whose size comes closest to levelling the two nodes' bytes along with their counts.
+    /// The replica whose size comes closest to levelling the two nodes' bytes along with their counts;
+    /// a follower if possible, because clients do not notice its move.
     fn replica_to_move(&self, topic: usize, from: NodeId, to: NodeId, gap: u64) -> Option<Index> {
         let (giver, taker) = (&self.nodes[&from], &self.nodes[&to]);
         let held = giver.held.get(&topic)?;
         let wanted = giver.load.bytes.saturating_sub(taker.load.bytes) / gap.max(1);
-        let fits = |(_, index): &&(u64, Index)| self.can_move(*index, from, to);
-        let above = held.range((wanted, 0)..).find(fits);
-        let below = held.range(..(wanted, 0)).rev().find(fits);
-        let nearest = above.into_iter().chain(below);
-        let nearest = nearest.min_by_key(|(bytes, _)| bytes.abs_diff(wanted));
-        nearest.map(|(_, index)| *index)
+        let nearest = |may_lead: bool| {
+            let fits = |(_, index): &&(u64, Index)| {
+                (may_lead || self.partitions[*index].state.leader != Some(from))
+                    && self.can_move(*index, from, to)
+            };
+            let above = held.range((wanted, 0)..).find(fits);
+            let below = held.range(..(wanted, 0)).rev().find(fits);
+            let both = above.into_iter().chain(below);
+            both.min_by_key(|(bytes, _)| bytes.abs_diff(wanted))
+        };
+        let has_followers = self.partitions[held.first()?.1].replicas.len() > 1;
+        let follower = has_followers.then(|| nearest(false)).flatten();
+        follower.or_else(|| nearest(true)).map(|(_, index)| *index)
     }
 
     /// Exchanges a large replica of the fullest node for a small one of an emptier node.

@@ -73,7 +73,7 @@ impl World {
         self.operate(operation).refusal.unwrap().to_string()
     }
 
-    fn advance(&mut self, concurrent_max: u32) {
+    pub(super) fn advance(&mut self, concurrent_max: u32) {
         self.submit(ControllerRequest::AdvanceMoves { concurrent_max });
     }
 
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Every leader proposes all active replicas for the ISR.
-    fn expand_isrs(&mut self) {
+    pub(super) fn expand_isrs(&mut self) {
         let image = self.image.clone();
         for topic in image.topics() {
             for (partition, state) in topic.partitions() {

@@ -22,6 +22,16 @@ fn a_fourth_node_gets_its_share_with_the_fewest_moves() {
     world.create(vec![topic("a", 100, 3)]);
     world.start(4);
     assert_eq!(copied(&world.accept(REBALANCE)), 75);
+    let leaders = |world: &World| {
+        let states = world.image.topic("a").unwrap().partitions();
+        states.map(|(_, state)| state.leader).collect::<Vec<_>>()
+    };
+    let before = leaders(&world);
+    while world.image.planned_move_count() > 0 {
+        assert_eq!(leaders(&world), before, "leaders change only at the end");
+        world.expand_isrs();
+        world.advance(10);
+    }
     world.settle();
     let topic = world.image.topic("a").unwrap();
     for id in 1..=4 {
