@@ -41,7 +41,12 @@ impl Handler for DescribeQuorum {
         let node = &context.node;
         let mut response = if asks_for_the_log(&request) {
             match node.quorum.describe().await {
-                Some(quorum) => {
+                Some(mut quorum) => {
+                    // A removed node stays a learner for a moment, only to learn of its removal.
+                    let image = node.image();
+                    quorum.replicas.retain(|replica| {
+                        !image.is_removed(replica.member.node_id, replica.member.directory_id)
+                    });
                     let mut response = describe(&quorum, node.env.clock.wall());
                     if context.version < 2 {
                         leave_out_directories(&mut response);
