@@ -296,6 +296,16 @@ async fn every_advertised_version_is_answered() {
         broker_id: 99,
     })
     .await;
+    ask_all(c, a, &mut asked, |_| m::AddRaftVoterRequest {
+        voter_id: 99,
+        ..Default::default()
+    })
+    .await;
+    ask_all(c, a, &mut asked, |_| m::RemoveRaftVoterRequest {
+        voter_id: 99,
+        ..Default::default()
+    })
+    .await;
     ask_all(c, a, &mut asked, |_| m::DescribeProducersRequest {
         topics: vec![m::describe_producers_request::TopicRequest {
             name: TOPIC.into(),

@@ -9,8 +9,9 @@ type Told = BTreeMap<String, BTreeSet<usize>>;
 
 /// What a busy machine may make of any fault: somebody was late, and tried again.
 /// A node that is not taken in yet sends clients elsewhere.
-const LATE: [&str; 7] = [
+const LATE: [&str; 8] = [
     "decision_rejected",
+    "members_not_changed",
     "not_handed_over",
     "disk_hangs",
     "stalled",
