@@ -262,7 +262,12 @@ async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     system.command_all(&format!("recreated {RECREATED}"));
     system.ledger.lock().recreated(RECREATED);
     system.join(RECREATED_MEMBER);
-    Ok(())
+    // A new partition accepts any first sequence, as in Kafka. If the next fault held a batch for the
+    // deleted topic back, a later one could overtake it, and the producer would never deliver it.
+    let what = "every producer to write to every partition of the new topic";
+    system
+        .wait_for_ledger(what, |ledger| ledger.is_written_by_all(RECREATED))
+        .await
 }
 
 async fn delete_records(

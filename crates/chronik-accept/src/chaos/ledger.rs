@@ -97,6 +97,8 @@ struct Topic {
     workload: Workload,
     /// No new record is sent to it.
     is_held: bool,
+    /// The partitions in which each library has an acknowledged record.
+    written: BTreeSet<(Library, i32)>,
     /// By partition, the offset of the last DeleteRecords.
     log_starts: BTreeMap<i32, u64>,
     /// By member process and partition, the next offset; absent until the first read of an assignment.
@@ -211,6 +213,9 @@ impl Ledger {
         let sent = sent.ok_or_else(|| format!("{id} is acknowledged but not in flight"))?;
         sent.is_acked = true;
         self.topics[sent.topic].record_send(id, sent, offset);
+        if let Some(topic) = self.topics.get_mut(sent.topic) {
+            topic.written.insert((sent.library, sent.partition));
+        }
         let acked = &mut self.work[sent.library as usize].acked;
         *acked.entry(sent.topic).or_default() += 1;
         if sent.unread_by.is_empty() {
@@ -252,6 +257,11 @@ impl Ledger {
     /// Whether no record of the topic is outstanding.
     pub(super) fn is_drained(&self, topic: &str) -> bool {
         self.outstanding.values().all(|sent| sent.topic != topic)
+    }
+
+    /// Whether every library has an acknowledged record in every partition of the topic.
+    pub(super) fn is_written_by_all(&self, topic: &str) -> bool {
+        self.topics[topic].written.len() == Library::ALL.len() * PARTITIONS as usize
     }
 
     /// How long ago the oldest outstanding record was sent; zero if there is none.
@@ -357,6 +367,7 @@ impl Topic {
         Self {
             workload,
             is_held: false,
+            written: BTreeSet::new(),
             log_starts: BTreeMap::new(),
             positions: BTreeMap::new(),
             commits: BTreeMap::new(),

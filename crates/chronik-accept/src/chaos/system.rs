@@ -361,7 +361,7 @@ impl System {
         Ok(())
     }
 
-    async fn wait_for_ledger(
+    pub(super) async fn wait_for_ledger(
         &mut self,
         what: &str,
         holds: impl Fn(&Ledger) -> bool,
