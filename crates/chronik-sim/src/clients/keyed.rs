@@ -21,6 +21,9 @@ pub(crate) const KEYED: &str = "keyed";
 const KEYS: u64 = 10;
 /// Content beyond a version's number, so that segments fill and there is something to compact.
 const FILLER: u64 = 12 << 10;
+/// The filler makes about 330 kB/s. On a slower link than this it shrinks in proportion, because a
+/// follower catches up only if its link is well above the inflow of all topics.
+const LINK_BYTES_PER_SECOND: u64 = 2_000_000;
 
 /// A record of a key; without a version it is a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,12 +102,14 @@ impl Clients {
 
     /// Writes records at once, and waits for what becomes of them.
     async fn write_versions(&self, producer: &Producer, versions: Vec<(Bytes, Option<Value>)>) {
+        let link = self.settings.link_bytes_per_second.unwrap_or(u64::MAX);
+        let filler = FILLER * link.min(LINK_BYTES_PER_SECOND) / LINK_BYTES_PER_SECOND;
         let mut sent = Vec::new();
         for (key, version) in versions {
             let record = ProducerRecord {
                 timestamp: Timestamp::from_millis(1_700_000_000_000),
                 key: Some(key.clone()),
-                value: version.map(|version| content(version, FILLER)),
+                value: version.map(|version| content(version, filler)),
                 ..ProducerRecord::default()
             };
             let partition = Some(PartitionId::new(0));
