@@ -262,12 +262,19 @@ async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     system.command_all(&format!("recreated {RECREATED}"));
     system.ledger.lock().recreated(RECREATED);
     system.join(RECREATED_MEMBER);
-    // A new partition accepts any first sequence, as in Kafka. If the next fault held a batch for the
-    // deleted topic back, a later one could overtake it, and the producer would never deliver it.
-    let what = "every producer to write to every partition of the new topic";
-    system
-        .wait_for_ledger(what, |ledger| ledger.is_written_by_all(RECREATED))
-        .await
+    wait_for_producer_state(system, &[RECREATED]).await
+}
+
+/// A partition without state for a producer accepts any first sequence, as in Kafka. If the next fault
+/// held the producer's first batch back, a later one could overtake it, and it would never be delivered.
+async fn wait_for_producer_state(system: &mut System, topics: &[&str]) -> Result<(), Failure> {
+    for topic in topics {
+        let what = format!("every producer to write to every partition of {topic}");
+        system
+            .wait_for_ledger(&what, |ledger| ledger.is_written_by_all(topic))
+            .await?;
+    }
+    Ok(())
 }
 
 async fn delete_records(
@@ -318,7 +325,7 @@ async fn expire_producers(system: &mut System) -> Result<(), Failure> {
     system.admin.alter_configs(&cluster, &default).await?;
     system.wait_healthy().await?;
     for topic in TOPICS {
-        system.ledger.lock().hold(topic, false);
+        system.ledger.lock().producers_expired(topic);
     }
-    Ok(())
+    wait_for_producer_state(system, &TOPICS).await
 }

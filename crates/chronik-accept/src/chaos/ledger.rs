@@ -259,6 +259,14 @@ impl Ledger {
         self.outstanding.values().all(|sent| sent.topic != topic)
     }
 
+    /// Resumes the sending of records to a drained topic whose partitions have forgotten the producers.
+    pub(super) fn producers_expired(&mut self, topic: &str) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            topic.written.clear();
+            topic.is_held = false;
+        }
+    }
+
     /// Whether every library has an acknowledged record in every partition of the topic.
     pub(super) fn is_written_by_all(&self, topic: &str) -> bool {
         self.topics[topic].written.len() == Library::ALL.len() * PARTITIONS as usize
