@@ -1,7 +1,7 @@
 //! What `chronik bench` and `chronik verify` share: a temporary topic, signals and a progress line.
 //!
-//! Keeps: the topic is deleted however the run ends, or the user is told its name. The first SIGINT,
-//! SIGTERM or SIGHUP ends the run; only a further one skips the deletion.
+//! The command deletes its topic on success, failure and interruption, and prints the topic's name if it
+//! cannot. The first SIGINT, SIGTERM or SIGHUP stops the run; a second one skips the deletion.
 
 use std::cell::Cell;
 use std::fs::File;
