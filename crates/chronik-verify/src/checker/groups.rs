@@ -19,8 +19,14 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
         let commits = commits
             .take_while(|((of, _), _)| of == group)
             .flat_map(|(_, told)| &told.commits);
-        check_stale_commits(group, owned, commits, found);
-        check_owners(group, owned, found);
+        let acknowledged = commits.clone().filter(|commit| commit.certain);
+        let first_commit_ns = acknowledged.map(|commit| commit.returned_ns).min();
+        let incarnations = incarnations(owned, first_commit_ns);
+        for incarnation in &incarnations {
+            check_owners(group, incarnation, found);
+        }
+        let last = incarnations.last().map_or(&[][..], Vec::as_slice);
+        check_stale_commits(group, last, commits, found);
     }
     for lives in &facts.lives {
         let owned = facts.owned.get(lives.group).map_or(&[][..], Vec::as_slice);
@@ -63,6 +69,7 @@ struct Offsets {
 }
 
 /// One member's partitions in one generation.
+#[derive(Clone, Copy)]
 struct Owned<'a> {
     entry: usize,
     asked_ns: u64,
@@ -230,6 +237,30 @@ impl Told {
         );
         self.reset || (!self.certain && !fenced)
     }
+}
+
+/// Splits a group's history where the coordinator deleted the group, as Kafka does with an empty
+/// group without offsets. Its generations then start again, with new members. That is possible only
+/// before the first acknowledged commit.
+fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Vec<Owned<'a>>> {
+    let mut by_request = owned.to_vec();
+    by_request.sort_by_key(|owner| owner.asked_ns);
+    let mut incarnations: Vec<Vec<Owned<'a>>> = vec![Vec::new()];
+    let mut of_member: BTreeMap<&str, usize> = BTreeMap::new();
+    for owner in by_request {
+        let index = *of_member.entry(owner.member).or_insert_with(|| {
+            let starts_again = first_commit_ns.is_none_or(|ns| owner.asked_ns <= ns)
+                && incarnations.last().into_iter().flatten().any(|earlier| {
+                    earlier.from_ns < owner.asked_ns && earlier.generation >= owner.generation
+                });
+            if starts_again {
+                incarnations.push(Vec::new());
+            }
+            incarnations.len() - 1
+        });
+        incarnations[index].push(owner);
+    }
+    incarnations
 }
 
 /// Nothing commits in a generation once a later one is known (I9).

@@ -236,9 +236,32 @@ fn two_members_own_a_partition_only_in_different_generations() {
         .finds(expect![[""]]);
     script()
         .own("a", 1, &[0, 1])
+        .commit(1, 4)
         .own("b", 1, &[1])
         .finds(expect![[r#"
-            double owner: t-1 in generation 1 of g, entries 0 and 1
+            double owner: t-1 in generation 1 of g, entries 0 and 2
+        "#]]);
+    let mut joined_together = script().own("a", 1, &[0, 1]).own("b", 1, &[1]);
+    joined_together.history.entries[1].invoked_ns = 11;
+    joined_together.finds(expect![[r#"
+        double owner: t-1 in generation 1 of g, entries 0 and 1
+    "#]]);
+}
+
+#[test]
+fn a_group_without_offsets_may_be_deleted_and_start_again_with_new_members() {
+    script()
+        .own("a", 1, &[0, 1])
+        .own("a", 2, &[0, 1])
+        .own("b", 1, &[0, 1])
+        .commit(1, 4)
+        .own("b", 2, &[0, 1])
+        .finds(expect![[""]]);
+    script()
+        .own("a", 2, &[0])
+        .own("a", 1, &[0])
+        .finds(expect![[r#"
+            generation went back: g was at 2 (entry 0), later at 1 (entry 1)
         "#]]);
 }
 
@@ -246,9 +269,10 @@ fn two_members_own_a_partition_only_in_different_generations() {
 fn a_generation_goes_back_only_if_it_was_asked_for_after_a_later_one_was_known() {
     script()
         .own("a", 3, &[0])
+        .commit(3, 4)
         .own("b", 2, &[1])
         .finds(expect![[r#"
-            generation went back: g was at 3 (entry 0), later at 2 (entry 1)
+            generation went back: g was at 3 (entry 0), later at 2 (entry 2)
         "#]]);
     let mut overlapping = script().own("a", 3, &[0]).own("b", 2, &[1]);
     overlapping.history.entries[1].invoked_ns = 5;
