@@ -52,7 +52,7 @@ use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
     Str, decode_request_header, encode_response_around,
 };
-use chronik_types::Instant;
+use chronik_types::{Instant, Principal};
 
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
@@ -180,6 +180,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) peer: SocketAddr,
     /// Name and version of the client's software, from its ApiVersions request.
     pub(crate) software: OnceLock<(String, String)>,
+    /// The client's identity: anonymous until TLS or SASL has authenticated it.
+    pub(crate) principal: Mutex<Principal>,
 }
 
 /// What a handler is given besides the request.

@@ -9,11 +9,13 @@ pub enum ChronikVersion {
     Initial = 1,
     /// Cluster operations (moves, drains, voter changes, recovery) and the repair of replicas.
     Operations = 2,
+    /// ACLs, SCRAM credentials, delegation tokens and client quotas.
+    Security = 3,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Operations;
+    pub const NEWEST: Self = Self::Security;
 }

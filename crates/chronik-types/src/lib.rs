@@ -7,6 +7,7 @@
 mod chronik_version;
 mod error_code;
 mod id;
+mod security;
 mod time;
 mod topic_name;
 
@@ -17,5 +18,6 @@ pub use id::{
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
     Uuid,
 };
+pub use security::{Principal, SecurityProtocol};
 pub use time::{Instant, Timestamp};
 pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};

@@ -20,7 +20,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chronik_io::net::{TcpListener, TcpStream};
+use chronik_io::sync::Mutex;
 use chronik_io::{WaitCause, task};
+use chronik_types::Principal;
 
 use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Broker;
@@ -84,6 +86,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             listener: Arc::clone(&name),
             peer,
             software: OnceLock::new(),
+            principal: Mutex::new(Principal::anonymous()),
         };
         let panicked = Arc::clone(&node);
         task::spawn_isolated(serve(Arc::clone(&node), socket, info, charge), move || {
@@ -135,7 +138,7 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");
     } else {
-        tracing::debug!(event = "connection_closed", %peer, %listener, "client connection closed: {end}");
+        tracing::debug!(event = "connection_closed", %peer, %listener, principal = ?connection.info.principal.lock().as_str(), "client connection closed: {end}");
     }
     if matches!(end, End::Refused(Refused::NoCluster)) {
         // franz-go takes an orderly close after its first request for missing SASL, and gives up.

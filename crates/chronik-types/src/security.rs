@@ -1,0 +1,128 @@
+//! The identity of a client, and the security protocol of a listener.
+
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+/// A client's identity, in Kafka's form `TYPE:NAME`, such as `User:alice`. Cheap to clone.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Principal(Arc<str>);
+
+impl Principal {
+    /// The type of every principal that authentication yields.
+    pub const USER_TYPE: &str = "User";
+
+    /// `User:NAME`.
+    pub fn user(name: &str) -> Self {
+        Self(format!("{}:{name}", Self::USER_TYPE).into())
+    }
+
+    /// `User:ANONYMOUS`, the principal of a client that has not authenticated.
+    pub fn anonymous() -> Self {
+        static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
+        ANONYMOUS.clone()
+    }
+
+    /// Reads `TYPE:NAME`. The name may contain colons. `None` if the text has no colon.
+    pub fn parse(text: &str) -> Option<Self> {
+        text.contains(':').then(|| Self(text.into()))
+    }
+
+    /// The part before the first colon.
+    pub fn principal_type(&self) -> &str {
+        self.0.split_once(':').map_or("", |(kind, _)| kind)
+    }
+
+    /// The part after the first colon.
+    pub fn name(&self) -> &str {
+        self.0.split_once(':').map_or("", |(_, name)| name)
+    }
+
+    /// `TYPE:NAME`. The name comes from a client and may contain control characters.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Kafka's security protocols, with Kafka's ids.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[repr(i16)]
+pub enum SecurityProtocol {
+    /// No encryption and no authentication.
+    #[default]
+    Plaintext = 0,
+    /// TLS, optionally with a client certificate.
+    Ssl = 1,
+    /// SASL without encryption.
+    SaslPlaintext = 2,
+    /// SASL over TLS.
+    SaslSsl = 3,
+}
+
+impl SecurityProtocol {
+    /// Every protocol, by id.
+    pub const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
+
+    /// Kafka's name, such as `SASL_SSL`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Reads Kafka's name, in any case.
+    pub fn parse(name: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether connections start with a TLS handshake.
+    pub const fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether clients log in with SASL.
+    pub const fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl fmt::Display for SecurityProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_is_split_at_its_first_colon() {
+        let principal = Principal::parse("User:urn:alice").unwrap();
+        assert_eq!(principal, Principal::user("urn:alice"));
+        assert_eq!(principal.principal_type(), "User");
+        assert_eq!(principal.name(), "urn:alice");
+        assert_eq!(Principal::parse("alice"), None);
+    }
+
+    #[test]
+    fn a_security_protocol_is_read_in_any_case() {
+        let read = SecurityProtocol::parse("sasl_SSL");
+        assert_eq!(read, Some(SecurityProtocol::SaslSsl));
+        assert_eq!(SecurityProtocol::parse("TLS"), None);
+    }
+}
