@@ -158,8 +158,11 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     let (_, name) = of_listener.split_once('.')?;
     let of_mechanism = || broker_config(name.split_once('.')?.1);
     let row = broker_config(name).or_else(of_mechanism)?;
-    // What does something here does it for all listeners, with Kafka as well.
-    Some(row.effect).filter(|effect| matches!(effect, Effect::None(_)))
+    // Only security settings differ between listeners, with Kafka as well.
+    let is_security = ["ssl.", "sasl.", "principal."]
+        .iter()
+        .any(|start| row.name.starts_with(start));
+    Some(row.effect).filter(|effect| is_security || matches!(effect, Effect::None(_)))
 }
 
 /// Judges the dynamic configurations of one broker, or of all of them, as a broker of Kafka does.
@@ -204,6 +207,18 @@ pub fn validate_broker<'a>(
             single.join(", ")
         ));
     }
+    // Kafka applies these at once. Stored here, they would be ignored.
+    let names = configs.map(|(name, _)| name);
+    let at_start: Vec<_> = names
+        .filter(|name| broker_effect(name) == Some(Effect::AtStart))
+        .collect();
+    if !at_start.is_empty() {
+        return invalid(format!(
+            "Cannot update these configs dynamically: [{}]. Set them in the node's configuration; \
+             changed key stores and trust stores are reloaded automatically.",
+            at_start.join(", ")
+        ));
+    }
     Ok(())
 }
 
@@ -229,17 +244,24 @@ mod tests {
     }
 
     #[test]
-    fn what_a_running_broker_can_change_does_not_wait_for_its_next_start() {
-        for row in BROKER_CONFIGS.iter() {
-            let is_fixed = row.mode == UpdateMode::ReadOnly;
-            assert!(is_fixed || row.effect != Effect::AtStart, "{}", row.name);
+    fn what_is_read_at_start_cannot_be_set_on_a_running_broker() {
+        for row in BROKER_CONFIGS
+            .iter()
+            .filter(|row| row.effect == Effect::AtStart)
+        {
+            let config = [(row.name, row.default.unwrap_or("1"))];
+            assert!(
+                validate_broker(config.into_iter(), true).is_err(),
+                "{}",
+                row.name
+            );
         }
     }
 
     #[test]
     fn a_listeners_configuration_has_the_effect_of_its_plain_name() {
         let plain = broker_effect("ssl.keystore.location");
-        assert!(matches!(plain, Some(Effect::None(_))), "{plain:?}");
+        assert_eq!(plain, Some(Effect::AtStart));
         let prefixed = broker_effect("listener.name.external.ssl.keystore.location");
         assert_eq!(prefixed, plain);
         let of_mechanism = broker_effect("listener.name.external.scram-sha-256.sasl.jaas.config");
@@ -307,7 +329,7 @@ mod tests {
         expect_test::expect![[r#"
             INVALID_REQUEST: Cannot update these configs dynamically: [node.id]
             INVALID_REQUEST: These security configs can be dynamically updated only per-listener using the listener prefix: [ssl.keystore.location]
-            legal
+            INVALID_REQUEST: Cannot update these configs dynamically: [listener.name.external.ssl.keystore.location]. Set them in the node's configuration; changed key stores and trust stores are reloaded automatically.
             INVALID_REQUEST: Cannot update these configs at default cluster level, broker id must be specified: [listener.name.external.ssl.keystore.location]
             INVALID_REQUEST: Invalid value 0 for configuration num.io.threads: Value must be at least 1
             INVALID_REQUEST: Invalid value many for configuration num.io.threads: Not a number of type INT

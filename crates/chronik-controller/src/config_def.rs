@@ -226,6 +226,10 @@ const REASONS: &[(&str, &str)] = &[
         "authorization is not supported yet, so any client that can connect has full access",
     ),
     (
+        "certificates",
+        "a changed key store is reloaded whatever names its certificate has",
+    ),
+    (
         "cluster",
         "replication and inter-broker requests use built-in sizes and timeouts",
     ),
@@ -288,7 +292,7 @@ const REASONS: &[(&str, &str)] = &[
         "replication throttles pace the traffic continuously, without sample windows",
     ),
     ("tiering", "tiered storage is not supported"),
-    ("tls", "TLS is not supported yet"),
+    ("tls", "it configures the TLS implementation of Java"),
     ("txn", "transactions are not supported yet"),
     (
         "units",

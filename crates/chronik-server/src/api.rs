@@ -52,7 +52,7 @@ use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
     Str, decode_request_header, encode_response_around,
 };
-use chronik_types::{Instant, Principal};
+use chronik_types::{Instant, Principal, SecurityProtocol};
 
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
@@ -176,6 +176,8 @@ impl<R> From<R> for Completed<R> {
 pub(crate) struct ConnectionInfo {
     /// The name of the listener it came in on.
     pub(crate) listener: Arc<str>,
+    /// The listener's security protocol.
+    pub(crate) protocol: SecurityProtocol,
     /// The client's address.
     pub(crate) peer: SocketAddr,
     /// Name and version of the client's software, from its ApiVersions request.

@@ -10,15 +10,18 @@ mod cluster;
 mod endpoint;
 pub(crate) mod features;
 pub(crate) mod internal_topics;
+mod listeners;
 mod names;
 mod node_config;
 #[cfg(test)]
 mod reference;
 mod session_timing;
 mod spelling;
+mod tls;
 pub(crate) mod topic;
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use chronik_controller::broker_config::{broker_config, broker_effect};
 use chronik_controller::topic_config::Effect;
@@ -26,6 +29,7 @@ use chronik_controller::topic_config::Effect;
 pub(crate) use cluster::ANY_NODE;
 pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
+pub use listeners::parse_protocol_map;
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
 pub use session_timing::SessionTiming;
@@ -52,8 +56,10 @@ pub enum Kind {
     Endpoints,
     /// `ID@HOST:PORT`, comma separated.
     Voters,
-    /// Shown nowhere, also not where it is refused.
+    /// The cluster secret. Shown nowhere, also not where it is refused.
     Secret,
+    /// Any text that is shown nowhere. [`NodeConfig::unmasked`] returns it.
+    Password,
 }
 
 impl Kind {
@@ -66,8 +72,13 @@ impl Kind {
             Self::Int(_, max) | Self::Optional(_, max) if max <= i32::MAX as i64 => "int",
             Self::Int(..) | Self::Optional(..) => "long",
             Self::Endpoints | Self::Voters => "list",
-            Self::Secret => "password",
+            Self::Secret | Self::Password => "password",
         }
+    }
+
+    /// Whether values must not be shown.
+    pub const fn is_sensitive(self) -> bool {
+        matches!(self, Self::Secret | Self::Password)
     }
 
     pub(crate) fn check(self, text: &str) -> Result<(), String> {
@@ -91,8 +102,21 @@ impl Kind {
                 .map_err(|error| error.to_string()),
             Self::Voters => cluster::check_voters(text),
             Self::Secret => cluster::check_secret(text.trim().as_bytes()),
+            // Taken literally, the reference would become a password that can be guessed.
+            Self::Password if has_provider_reference(text) => {
+                Err("config providers (${PROVIDER:...}) are not supported".to_owned())
+            }
+            Self::Password => Ok(()),
         }
     }
+}
+
+fn has_provider_reference(text: &str) -> bool {
+    let mut references = text.split("${").skip(1);
+    references.any(|rest| {
+        rest.split_once('}')
+            .is_some_and(|(inner, _)| inner.contains(':'))
+    })
 }
 
 /// One row of the table.
@@ -223,8 +247,13 @@ const fn plain(
     }
 }
 
+/// The parts of the table.
+const PARTS: &[&[Setting]] = &[GENERAL, tls::SETTINGS];
+
 /// The table.
-pub const SETTINGS: &[Setting] = &[
+pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| PARTS.concat());
+
+const GENERAL: &[Setting] = &[
     flag(
         "log.dirs",
         "data-dir",
@@ -757,7 +786,7 @@ mod tests {
     #[test]
     fn every_default_is_legal_and_every_name_flag_and_variable_is_unique() {
         let mut seen = std::collections::BTreeSet::new();
-        for setting in SETTINGS {
+        for setting in SETTINGS.iter() {
             if !setting.default.is_empty() {
                 assert_eq!(
                     setting.kind.check(setting.default),

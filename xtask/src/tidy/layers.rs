@@ -21,9 +21,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik-raft",
         &["chronik-types", "chronik-controller", "chronik-io"],
     ),
+    ("chronik-tls", &["chronik-io"]),
     (
         "chronik-client",
-        &["chronik-types", "chronik-protocol", "chronik-io"],
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-tls",
+        ],
     ),
     (
         "chronik-server",
@@ -36,6 +42,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-coordinator",
             "chronik-log",
             "chronik-raft",
+            "chronik-tls",
             "chronik-client",
         ],
     ),
@@ -66,6 +73,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-protocol",
             "chronik-io",
             "chronik-log",
+            "chronik-tls",
             "chronik-client",
             "chronik-server",
             "chronik-verify",

@@ -17,6 +17,7 @@ const SIMULATED: &[&str] = &[
     "chronik-coordinator",
     "chronik-log",
     "chronik-raft",
+    "chronik-tls",
     "chronik-client",
     "chronik-server",
     "chronik-verify",

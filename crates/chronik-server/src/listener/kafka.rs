@@ -64,6 +64,7 @@ impl End {
 /// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
 /// the budget is used up, new clients wait, and clients that stall within a request are disconnected.
 pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<str>) {
+    let protocol = node.config.protocol_of(&name);
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -84,6 +85,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         node.metrics.connection_opened();
         let info = ConnectionInfo {
             listener: Arc::clone(&name),
+            protocol,
             peer,
             software: OnceLock::new(),
             principal: Mutex::new(Principal::anonymous()),
@@ -138,7 +140,7 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");
     } else {
-        tracing::debug!(event = "connection_closed", %peer, %listener, principal = ?connection.info.principal.lock().as_str(), "client connection closed: {end}");
+        tracing::debug!(event = "connection_closed", %peer, %listener, protocol = %connection.info.protocol, principal = ?connection.info.principal.lock().as_str(), "client connection closed: {end}");
     }
     if matches!(end, End::Refused(Refused::NoCluster)) {
         // franz-go takes an orderly close after its first request for missing SASL, and gives up.

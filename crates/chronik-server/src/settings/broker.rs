@@ -93,7 +93,11 @@ impl<'a> BrokerSettings<'a> {
         let ours =
             Setting::by_name(name).filter(|_| row.is_none_or(|row| row.effect == Effect::AtStart));
         let value = match ours {
-            Some(setting) => Some(setting.default).filter(|text| !text.is_empty()),
+            Some(setting) if !setting.default.is_empty() => Some(setting.default),
+            // An empty list is a default; an unset value is not.
+            Some(_) => row
+                .and_then(|row| row.default)
+                .filter(|text| text.is_empty()),
             None => row.and_then(|row| row.default),
         };
         value.map(|value| Effective {

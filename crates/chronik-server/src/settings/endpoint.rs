@@ -20,9 +20,6 @@ pub struct Endpoint {
 pub enum InvalidEndpoint {
     /// It cannot be read.
     NotAnAddress(String),
-    /// Its name is that of a security protocol of Kafka's which is not there: clients would be
-    /// served without it.
-    NotSecured(String),
 }
 
 impl fmt::Display for InvalidEndpoint {
@@ -31,10 +28,6 @@ impl fmt::Display for InvalidEndpoint {
             Self::NotAnAddress(text) => write!(
                 f,
                 "{text:?} is not a valid address; expected HOST:PORT, NAME=HOST:PORT or [IPV6]:PORT"
-            ),
-            Self::NotSecured(text) => write!(
-                f,
-                "{text:?} needs TLS or SASL, which are not supported yet: any client that can reach the port could read and write all data; to accept that, name the listener PLAINTEXT"
             ),
         }
     }
@@ -45,7 +38,7 @@ impl std::error::Error for InvalidEndpoint {}
 impl Endpoint {
     /// The name of a listener that was not given one.
     pub const DEFAULT_NAME: &str = "PLAINTEXT";
-    /// Kafka's security protocols other than that: names that nothing here may have.
+    /// Kafka's security protocols other than that.
     pub const SECURED_NAMES: [&str; 3] = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
     /// Reads one address.
@@ -73,12 +66,8 @@ impl Endpoint {
         if !legal_name {
             return Err(invalid());
         }
-        let name = name.to_ascii_uppercase();
-        if Self::SECURED_NAMES.contains(&name.as_str()) {
-            return Err(InvalidEndpoint::NotSecured(text.to_owned()));
-        }
         Ok(Self {
-            name,
+            name: name.to_ascii_uppercase(),
             host: host.to_owned(),
             port,
         })
@@ -185,18 +174,5 @@ mod tests {
             let error = Endpoint::parse(bad).unwrap_err();
             assert!(error.to_string().contains(bad), "{error}");
         }
-    }
-
-    #[test]
-    fn a_name_that_promises_security_is_refused_in_every_spelling() {
-        for bad in ["SSL://:9093", "sasl_ssl=h:9093", "Sasl_Plaintext://h:9093"] {
-            let error = Endpoint::parse(bad).unwrap_err();
-            assert_eq!(error, InvalidEndpoint::NotSecured(bad.to_owned()));
-            assert!(
-                error.to_string().contains("name the listener PLAINTEXT"),
-                "{error}"
-            );
-        }
-        assert!(Endpoint::parse("SSL_PROXY://h:9093").is_ok());
     }
 }

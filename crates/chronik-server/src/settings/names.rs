@@ -118,10 +118,7 @@ mod tests {
         let why = |scope, name| without_effect(scope, name).unwrap_or_default();
         let told = [
             why(Scope::Broker, "num.io.threads"),
-            why(
-                Scope::Broker,
-                "listener.name.external.ssl.keystore.location",
-            ),
+            why(Scope::Broker, "listener.name.external.ssl.provider"),
             why(Scope::Broker, "num.io.thread"),
             why(Scope::Broker, "nonsense"),
             why(Scope::Topic, "preallocate"),
@@ -129,7 +126,7 @@ mod tests {
         ];
         expect_test::expect![[r#"
             all work shares one thread pool with a thread per CPU core
-            TLS is not supported yet
+            it configures the TLS implementation of Java
             unknown setting; did you mean num.io.threads?
             unknown setting; `chronik config describe --broker ID --all` lists them
             appends are synced through the journal, whose files are always preallocated

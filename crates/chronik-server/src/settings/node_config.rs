@@ -7,11 +7,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use chronik_raft::SnapshotLimits;
-use chronik_types::{ChronikVersion, Durability, NodeId};
+use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
 
 use super::{SessionTiming, Voter};
 
 use super::cluster::check_secret;
+use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
 use super::{Endpoint, InvalidSetting, Kind, SETTINGS, Setting, Source, parse_endpoints};
 
@@ -110,8 +111,12 @@ pub struct NodeConfig {
     /// The level of `chronik.version` of a cluster formed now. Only the simulation lowers it.
     pub initial_level: ChronikVersion,
     /// Every setting's text and where it came from, by name: for DescribeConfigs, and for the
-    /// broker-wide defaults of topic settings.
-    pub values: BTreeMap<&'static str, (String, Source)>,
+    /// broker-wide defaults of topic settings. The text of a password is empty.
+    pub values: BTreeMap<String, (String, Source)>,
+    /// The values of [`Kind::Password`] that were given, by name.
+    passwords: BTreeMap<String, String>,
+    /// The security protocol of each client listener, by name.
+    pub(super) protocols: BTreeMap<String, SecurityProtocol>,
 }
 
 /// What the group coordinator obeys.
@@ -144,12 +149,13 @@ impl NodeConfig {
     pub fn resolve(
         given: impl IntoIterator<Item = (String, String, Source)>,
     ) -> Result<Self, Vec<InvalidSetting>> {
-        let mut values: BTreeMap<&'static str, (String, Source)> = SETTINGS
+        let mut values: BTreeMap<String, (String, Source)> = SETTINGS
             .iter()
-            .map(|s| (s.name, (s.default.to_owned(), Source::Default)))
+            .map(|s| (s.name.to_owned(), (s.default.to_owned(), Source::Default)))
             .collect();
         let mut problems = Vec::new();
         let mut secret = String::new();
+        let mut passwords = BTreeMap::new();
         let mut given: Vec<_> = given.into_iter().collect();
         given.sort_by_key(|(_, _, source)| *source);
         for (name, value, source) in given {
@@ -158,10 +164,14 @@ impl NodeConfig {
                 source,
                 problem,
             };
-            match Setting::by_name(&name) {
+            let key = match Setting::split_prefixed(&name) {
+                Some((scope, setting)) => prefixed(scope, setting.name),
+                None => name.clone(),
+            };
+            match Setting::find(&name) {
                 None => problems.push(problem(unknown_to_nodes(&name))),
                 Some(setting) => match setting.normalize(&value) {
-                    Err(text) if setting.kind == Kind::Secret => problems.push(problem(text)),
+                    Err(text) if setting.kind.is_sensitive() => problems.push(problem(text)),
                     Err(text) => problems.push(problem(format!("{value:?}: {text}"))),
                     Ok(value) => {
                         let shown = match setting.kind {
@@ -169,22 +179,27 @@ impl NodeConfig {
                                 secret = value;
                                 String::new()
                             }
+                            Kind::Password => {
+                                passwords.insert(key.clone(), value);
+                                String::new()
+                            }
                             _ => value,
                         };
-                        values.insert(setting.name, (shown, source));
+                        values.insert(key, (shown, source));
                     }
                 },
             }
         }
         if problems.is_empty() {
-            Self::from_values(values, secret.trim()).map_err(|problem| vec![problem])
+            Self::from_values(values, passwords, secret.trim()).map_err(|problem| vec![problem])
         } else {
             Err(problems)
         }
     }
 
     fn from_values(
-        values: BTreeMap<&'static str, (String, Source)>,
+        values: BTreeMap<String, (String, Source)>,
+        passwords: BTreeMap<String, String>,
         secret: &str,
     ) -> Result<Self, InvalidSetting> {
         let read = Reader(&values);
@@ -192,13 +207,16 @@ impl NodeConfig {
         if listeners.is_empty() {
             return Err(read.invalid("listeners", "must contain at least one address"));
         }
-        let mut names: Vec<_> = listeners.iter().map(|l| &l.name).collect();
+        let mut names: Vec<_> = listeners.iter().map(|l| Setting::scope(&l.name)).collect();
         names.sort();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(read.invalid("listeners", "listener names must be unique"));
         }
         let mut advertised = read.endpoints("advertised.listeners")?;
-        if let Some(stray) = advertised.iter().find(|a| !names.contains(&&a.name)) {
+        if let Some(stray) = advertised
+            .iter()
+            .find(|a| listeners.iter().all(|l| l.name != a.name))
+        {
             let text = format!("{} does not match a name in listeners", stray.name);
             return Err(read.invalid("advertised.listeners", &text));
         }
@@ -261,8 +279,10 @@ impl NodeConfig {
             metadata_snapshots: SnapshotLimits::default(),
             open_files_max: None,
             initial_level: ChronikVersion::NEWEST,
+            protocols: read.protocols(&listeners)?,
             listeners,
             values,
+            passwords,
         })
     }
 
@@ -304,7 +324,13 @@ impl NodeConfig {
             .map(|(text, _)| text.as_str())
     }
 
-    /// The text of a setting of the table; empty if there is none of that name.
+    /// The value of a setting, also that of a password, which the caller must never show.
+    pub fn unmasked(&self, name: &str) -> Option<&str> {
+        let shown = self.values.get(name).map(|(text, _)| text);
+        self.passwords.get(name).or(shown).map(String::as_str)
+    }
+
+    /// The text of a setting of the table; empty for a password, and if there is none of that name.
     pub fn text(&self, name: &str) -> &str {
         self.values.get(name).map_or("", |(text, _)| text)
     }
@@ -317,7 +343,7 @@ impl fmt::Debug for NodeConfig {
     }
 }
 
-pub(super) struct Reader<'a>(&'a BTreeMap<&'static str, (String, Source)>);
+pub(super) struct Reader<'a>(&'a BTreeMap<String, (String, Source)>);
 
 impl Reader<'_> {
     pub(super) fn text(&self, name: &str) -> &str {

@@ -41,6 +41,8 @@ log.retention.ms = "7d"
 
 Units also work in `chronik config set` and `chronik topic`. Kafka's `log.retention.minutes`, `log.retention.hours`,
 `log.roll.hours`, `log.roll.jitter.hours`, `log.dir` and `broker.id` are aliases; within one source, the smaller unit wins.
+A listener can have its own `ssl.*` and `sasl.*` values: prefix the name with `listener.name.LISTENER.`, or the variable with
+`CHRONIK_LISTENER_NAME_LISTENER_`. `chronik start --set NAME=VALUE` sets any setting.
 A node also reads [Kafka's files and variables](operations.md#using-a-kafka-configuration).
 
 `chronik config check FILE` validates a file, `chronik config import server.properties` converts a Kafka broker's
@@ -78,13 +80,18 @@ const CLUSTER: &str = "Node, listeners and cluster membership";
 const REPLICATION: &str = "Replication, failover and leader election";
 const LOGS: &str = "Topic defaults, retention and compaction";
 const GROUPS: &str = "Consumer groups and offsets";
+const SECURITY: &str = "Security";
 const RESOURCES: &str = "Connections, memory, disk and throttles";
 
 /// The heading under which a node setting is listed.
 fn heading(name: &str) -> &'static str {
     let has_flag = Setting::by_name(name).is_some_and(|setting| setting.flag.is_some());
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
-    if has_flag || starts(&["chronik.cluster.", "initial.broker."]) {
+    if starts(&["ssl.", "chronik.ssl.", "sasl.", "listener.", "principal."])
+        || name.ends_with(".tls")
+    {
+        SECURITY
+    } else if has_flag || starts(&["chronik.cluster.", "initial.broker."]) {
         CLUSTER
     } else if starts(&["replica.", "broker.", "chronik.quorum.", "min.insync."])
         || name.contains("leader.")
@@ -106,7 +113,7 @@ fn page() -> String {
 
 fn nodes() -> String {
     let mut text = String::new();
-    for title in [CLUSTER, REPLICATION, LOGS, GROUPS, RESOURCES] {
+    for title in [CLUSTER, SECURITY, REPLICATION, LOGS, GROUPS, RESOURCES] {
         text += &format!(
             "\n### {title}\n\n\
              | Name and TOML key | Default | Values | Flag and variable | Live | Description |\n\
@@ -170,7 +177,7 @@ fn values(kind: Kind) -> String {
         Kind::Endpoints => "`HOST:PORT`".to_owned(),
         Kind::Voters => "`ID@HOST:PORT,...`".to_owned(),
         Kind::Path => "path".to_owned(),
-        Kind::Text | Kind::Bool | Kind::Secret => kind.type_name().to_owned(),
+        Kind::Text | Kind::Bool | Kind::Secret | Kind::Password => kind.type_name().to_owned(),
     }
 }
 

@@ -43,9 +43,12 @@ impl Setting {
     /// The plain form of a value, or why it is not valid.
     pub fn normalize(&self, text: &str) -> Result<String, String> {
         let plain = match self.kind {
-            Kind::Text | Kind::Path | Kind::Secret | Kind::Endpoints | Kind::Voters => {
-                text.to_owned()
-            }
+            Kind::Text
+            | Kind::Path
+            | Kind::Secret
+            | Kind::Password
+            | Kind::Endpoints
+            | Kind::Voters => text.to_owned(),
             Kind::Bool | Kind::Ratio => text.trim().to_ascii_lowercase(),
             Kind::Int(..) | Kind::Optional(..) if self.name.ends_with(".per.second") => {
                 whole_rate(without_unit(self.name, text)?)

@@ -46,9 +46,6 @@ const STATUS_CHECK: Duration = Duration::from_secs(2);
 /// For handing over at a stop.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
-/// PLAINTEXT, the only protocol of a listener so far.
-const PLAINTEXT: i16 = 0;
-
 /// Why a step must be tried again.
 enum Failed {
     Controller(ControllerError),
@@ -403,7 +400,7 @@ async fn register(node: &Broker, cluster_id: ClusterId) -> Result<(LogIndex, Bro
                 name: name.to_owned(),
                 host: endpoint.host.clone(),
                 port: endpoint.port,
-                security_protocol: PLAINTEXT,
+                security_protocol: node.config.protocol_of(name) as i16,
             })
             .collect(),
         rack: node.config.rack.clone(),

@@ -68,7 +68,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 
 fn reference() -> String {
     let mut text = String::new();
-    for setting in SETTINGS {
+    for setting in SETTINGS.iter() {
         let flag = setting.flag.map_or_else(
             || "none".to_owned(),
             |flag| format!("--{flag} {}", setting.value_name),
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn the_reference_lists_every_setting() {
         let text = reference();
-        for setting in SETTINGS {
+        for setting in SETTINGS.iter() {
             assert!(text.contains(&setting.variable()), "{}", setting.name);
         }
     }

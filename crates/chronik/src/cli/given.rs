@@ -56,9 +56,14 @@ pub(super) fn file_option() -> Arg {
         )
 }
 
-/// Adds the flag of every setting that has one.
+/// Adds the flag of every setting that has one, and `--set`.
 pub(super) fn with_settings(command: Command) -> Command {
-    with_flags(command, SETTINGS.iter())
+    let set = Arg::new("set")
+        .long("set")
+        .value_name("NAME=VALUE")
+        .action(ArgAction::Append)
+        .help("Any setting by its name; repeatable. Other users of the machine can read a command line, so keep passwords in a file or variable");
+    with_flags(command, SETTINGS.iter()).arg(set)
 }
 
 /// Adds the flags of these settings.
@@ -102,7 +107,20 @@ pub(super) fn with_flags(
 /// Lays flags over the environment over the file, and reads the cluster's secret. All problems
 /// become one message.
 pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
-    let mut found = read_all(file, from_flags(args))?;
+    let mut flags = Given::new();
+    for pair in args
+        .try_get_many::<String>("set")
+        .ok()
+        .flatten()
+        .into_iter()
+        .flatten()
+    {
+        let pair = pair.split_once('=');
+        let (name, value) = pair.ok_or_else(|| usage("--set needs NAME=VALUE".to_owned()))?;
+        flags.push((name.trim().to_owned(), value.to_owned(), Source::Flag));
+    }
+    flags.extend(from_flags(args));
+    let mut found = read_all(file, flags)?;
     logging::directives(found.config.text("chronik.log.level")).map_err(usage)?;
     found.remarks.extend(read_secret(&mut found.config)?);
     Ok(found)
@@ -127,6 +145,7 @@ fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
     } = file.transpose()?.unwrap_or_default();
     let in_file = given.len();
     if is_properties {
+        properties::check_pem_values(given.iter().map(|(name, ..)| name)).map_err(invalid)?;
         remove_unused(&mut given, &mut remarks);
     }
     given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
@@ -140,6 +159,9 @@ fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
     let mut given = translation.run().map_err(invalid)?;
     paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
     let config = resolve(given).map_err(invalid)?;
+    for name in config.stray_listener_settings() {
+        remarks.push(format!("{name} is ignored: this node has no such listener"));
+    }
     for name in SINGLE_ADDRESSES {
         if kafka::items(config.text(name)).count() > 1 {
             remarks.push(format!("{name}: only the last address is used"));

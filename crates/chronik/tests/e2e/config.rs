@@ -92,8 +92,8 @@ fn what_would_silently_mean_something_else_is_refused_with_the_cause() {
         ("log.dirs = '~kafka/data'", "not expanded"),
         ("listeners = 'CONTROLLER://:9093'", "no listener remains"),
         (
-            "listeners = 'OUT://:9092'\nlistener.security.protocol.map = 'OUT:SASL_SSL'",
-            "TLS and SASL are not supported",
+            "listeners = 'OUT://:9092'\nlistener.security.protocol.map = 'IN:SASL_SSL'",
+            "no security protocol for the listener OUT",
         ),
     ] {
         let (code, said) = check("chronik.toml", text, &[]);

@@ -16,7 +16,7 @@ use chronik_types::TopicName;
 
 use crate::settings::broker::{BrokerSettings, Effective, Origin};
 use crate::settings::topic::effective;
-use crate::settings::{Endpoint, Kind, SETTINGS, parse_endpoints};
+use crate::settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
 use crate::telemetry::log_levels::LogLevels;
 
 /// What is shown of each configuration, and of what.
@@ -146,7 +146,7 @@ impl Entries<'_> {
             .iter()
             .filter_map(|resource| image.configs(resource));
         let set = set.flatten().map(|(name, _)| name.as_str());
-        let all = known.chain(ours).chain(set);
+        let all = known.chain(ours).chain(config.prefixed_names()).chain(set);
         let names: BTreeSet<&str> = all.filter(|name| wanted.has(name)).collect();
         let rows = names.into_iter().map(|name| self.broker_entry(name));
         rows.collect()
@@ -155,7 +155,7 @@ impl Entries<'_> {
     fn broker_entry(&self, name: &str) -> DescribeConfigsResourceResult {
         let synonyms = self.chain(name);
         let value = self.broker.value(name);
-        let setting = SETTINGS.iter().find(|setting| setting.name == name);
+        let setting = Setting::find(name);
         let entry = match (broker_config(name), setting) {
             (Some(row), _) => Entry {
                 name,
@@ -169,7 +169,7 @@ impl Entries<'_> {
             (None, Some(setting)) => Entry {
                 name,
                 kind: Some(kind_of(setting.kind)),
-                sensitive: setting.kind == Kind::Secret,
+                sensitive: setting.kind.is_sensitive(),
                 read_only: true,
                 doc: setting.doc,
                 value,
@@ -324,6 +324,6 @@ fn kind_of(kind: Kind) -> ConfigType {
         Kind::Int(..) | Kind::Optional(..) => ConfigType::Long,
         Kind::Ratio => ConfigType::Double,
         Kind::Endpoints | Kind::Voters => ConfigType::List,
-        Kind::Secret => ConfigType::Password,
+        Kind::Secret | Kind::Password => ConfigType::Password,
     }
 }

@@ -64,6 +64,7 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
         reservation,
     };
     let connection = Arc::new(ConnectionInfo {
+        protocol: chronik_types::SecurityProtocol::Plaintext,
         principal: chronik_io::sync::Mutex::new(chronik_types::Principal::anonymous()),
         listener: "PLAINTEXT".into(),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),

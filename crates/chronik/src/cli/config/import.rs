@@ -1,8 +1,8 @@
 //! `chronik config import`: a Kafka broker's `server.properties` as a TOML file of ours.
 //!
 //! Prints TOML on standard output, and on standard error one line for every setting that is left
-//! out or changed on the way. A listener that Kafka secures is among them: here it would be open to
-//! everybody. The result is validated as `chronik start` does it; after a failure nothing is printed.
+//! out or changed on the way. Security settings stay as they are, passwords included.
+//! The result is validated as `chronik start` does it; after a failure nothing is printed.
 //! Absent: anything of a cluster's own, which `chronik config set` keeps.
 
 use std::collections::BTreeMap;
@@ -70,7 +70,9 @@ struct Imported {
 /// `flags` become part of the file. `secret` does not, and only counts for the validation.
 fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     let mut remarks = Vec::new();
-    let given = properties::parse(text).into_iter();
+    let given = properties::parse(text);
+    properties::check_pem_values(given.keys())?;
+    let given = given.into_iter();
     let given = given.map(|(name, value)| (name, value, Source::File));
     let translation = Translation {
         given: given.chain(flags).collect(),
@@ -83,15 +85,18 @@ fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     let mut lines = BTreeMap::new();
     let mut kept = Vec::new();
     for (name, value, source) in translated {
-        let Some(setting) = Setting::by_name(&name) else {
+        let Some(setting) = Setting::find(&name) else {
             remarks.push(format!("{name}: skipped, {}", why_skipped(&name, &value)));
             continue;
         };
-        let value = adapt(&name, value, &mut remarks)?;
+        let value = match setting.kind.is_sensitive() {
+            true => value,
+            false => adapt(&name, value, &mut remarks)?,
+        };
         // The validation below reports every invalid value.
         if let Ok(plain) = setting.normalize(&value) {
             lines.insert(
-                setting.name,
+                name.clone(),
                 format!("{name:?} = {}\n", to_toml(setting, plain)),
             );
         }
@@ -122,7 +127,7 @@ fn why_skipped(name: &str, value: &str) -> String {
 
 /// The value for a setting whose meaning differs from Kafka's, with a remark.
 fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String, String> {
-    if value.contains("${") && name != "chronik.cluster.secret" {
+    if value.contains("${") {
         return Err(format!(
             "{name}: {value:?}: variables and config providers are not supported"
         ));
@@ -254,25 +259,27 @@ mod tests {
     }
 
     #[test]
-    fn a_secured_listener_does_not_become_an_open_one() {
-        let text = "listeners=PLAINTEXT://:9092,SASL_SSL://:9093,office://:9094,LAB://:9095,HALL://:9096\n\
-                    advertised.listeners=PLAINTEXT://k:9092,SASL_SSL://k:9093,LAB://k:9095\n\
-                    listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,OFFICE:sasl_plaintext,LAB:PLAINTEXT\n";
+    fn a_security_section_is_kept_as_it_is() {
+        let text = "listeners=LAB://:9095\nlistener.security.protocol.map=LAB:PLAINTEXT,OFFICE:SSL\n\
+                    ssl.keystore.location=/etc/node.jks\nssl.keystore.password=a\"b${c\n\
+                    listener.name.lab.ssl.client.auth=required\n";
         let (toml, remarks) = imported(text);
         expect![[r#"
-            "advertised.listeners" = "PLAINTEXT://k:9092,LAB://k:9095"
-            "listeners" = "PLAINTEXT://:9092,LAB://:9095"
+            "listener.name.lab.ssl.client.auth" = "required"
+            "listener.security.protocol.map" = "LAB:PLAINTEXT,OFFICE:SSL"
+            "listeners" = "LAB://:9095"
+            "ssl.keystore.location" = "/etc/node.jks"
+            "ssl.keystore.password" = 'a"b${c'
         "#]]
         .assert_eq(&toml);
-        expect![[r#"
-            listeners: SASL_SSL://:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected
-            listeners: office://:9094 skipped, it uses SASL_PLAINTEXT; TLS and SASL are not supported, so it would be unprotected
-            listeners: HALL://:9096 skipped, listener.security.protocol.map has no known security protocol for it
-            advertised.listeners: SASL_SSL://k:9093 skipped, it uses SASL_SSL; TLS and SASL are not supported, so it would be unprotected"#]].assert_eq(&remarks);
-        // The name alone says little: this one is secured.
-        let error =
-            refused("listeners=PLAINTEXT://:9092\nlistener.security.protocol.map=PLAINTEXT:SSL\n");
-        assert!(error.contains("no listener remains"), "{error}");
+        assert_eq!(remarks, "");
+        let error = refused(
+            "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----",
+        );
+        assert!(
+            error.contains("backslash") && !error.contains("hidden"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -327,6 +334,7 @@ mod tests {
             "broker.rack" = "rack-2"
             "compression.type" = "zstd"
             "default.replication.factor" = 3
+            "listener.security.protocol.map" = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
             "listeners" = "PLAINTEXT://:9092"
             "log.dirs" = "/var/lib/kafka/a"
             "log.retention.check.interval.ms" = 60000

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use chronik_server::settings::{SETTINGS, Source, broker_setting_effect, nearest};
+use chronik_server::settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
 
 use super::{Given, kafka};
 
@@ -25,15 +25,21 @@ pub(super) fn read(
             continue;
         };
         let (name, source) = if let Some(suffix) = variable.strip_prefix("CHRONIK_") {
-            let Some(name) = kafka::known_names().find(|name| suffix_of(name) == suffix) else {
+            let plain = kafka::known_names().find(|name| suffix_of(name) == suffix);
+            let prefixed =
+                || Some(kafka_name(suffix)).filter(|name| Setting::split_prefixed(name).is_some());
+            let Some(name) = plain.map(str::to_owned).or_else(prefixed) else {
                 let advice = advice(suffix);
                 warnings.extend(advice.map(|advice| format!("{variable} is ignored: {advice}")));
                 continue;
             };
-            (name.to_owned(), Source::Environment)
+            (name, Source::Environment)
         } else if let Some(suffix) = variable.strip_prefix("KAFKA_") {
             let name = kafka_name(suffix);
-            if value.is_empty() || !kafka::known_names().any(|known| known == name) {
+            // An empty value turns this check off. For other settings it stands for "not set".
+            let is_unset =
+                value.is_empty() && !name.ends_with("ssl.endpoint.identification.algorithm");
+            if is_unset || !kafka::is_known(&name) {
                 match kafka::warning(&name) {
                     Some(warning) => warnings.push(format!("{variable} is ignored: {warning}")),
                     None => unused.push(variable.to_owned()),
@@ -59,7 +65,8 @@ pub(super) fn read(
 
 /// Whether Kubernetes or Docker makes variables of this shape. No setting's name has these words.
 fn is_service_link(variable: &str) -> bool {
-    variable.ends_with("_SERVICE_HOST") || variable.split('_').any(|word| word == "PORT")
+    let has_port = variable.split('_').any(|word| word == "PORT");
+    variable.ends_with("_SERVICE_HOST") || (has_port && !variable.contains("_LISTENER_NAME_"))
 }
 
 /// What follows `CHRONIK_` in the variable of a setting.
@@ -103,10 +110,21 @@ mod tests {
 
     #[test]
     fn every_setting_is_read_from_its_documented_variable() {
-        for setting in SETTINGS {
+        for setting in SETTINGS.iter() {
             let variables = [(setting.variable().into(), "x".into())];
             let given = read(variables, &mut Vec::new()).unwrap();
             assert_eq!(given[0].0, setting.name);
+        }
+    }
+
+    #[test]
+    fn a_variable_may_have_a_listeners_prefix() {
+        for (variable, scope) in [
+            ("KAFKA_LISTENER_NAME_SASL__SSL_SSL_CLIENT_AUTH", "sasl_ssl"),
+            ("CHRONIK_LISTENER_NAME_TLS_PORT_SSL_CLIENT_AUTH", "tls.port"),
+        ] {
+            let given = read([(variable.into(), "x".into())], &mut Vec::new()).unwrap();
+            assert_eq!(given[0].0, format!("listener.name.{scope}.ssl.client.auth"));
         }
     }
 

@@ -1,29 +1,25 @@
 //! Translates the settings that Kafka names or models differently: aliases, listeners and the quorum.
 //!
-//! `start`, `config check` and `config import` share it. A listener that Kafka secures or reserves for
+//! `start`, `config check` and `config import` share it. A listener that Kafka reserves for
 //! controllers never serves clients, and a member of a cluster never becomes a cluster of its own.
 
-use std::collections::BTreeMap;
-
 use chronik_server::settings::{
-    Endpoint, RENAMED, SETTINGS, Source, broker_setting_effect, is_kept_by_cluster, nearest,
-    without_unit,
+    Endpoint, RENAMED, SETTINGS, Setting, Source, broker_setting_effect, is_kept_by_cluster,
+    nearest, without_unit,
 };
 
 use super::Given;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
-const PROTOCOLS: &str = "listener.security.protocol.map";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const ZOOKEEPER: &str = "zookeeper.connect";
 /// The names, other than those of [`RENAMED`], that a translation removes.
-const TRANSLATED: [&str; 7] = [
+const TRANSLATED: [&str; 6] = [
     "log.dir",
-    PROTOCOLS,
     CONTROLLER_NAMES,
     ROLES,
     VOTERS,
@@ -35,9 +31,9 @@ const NAME_THE_CLUSTER: &str = "pass --voters ID@HOST:PORT,... with the nodes th
 /// What the settings are for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum Purpose {
-    /// A node that runs with them: an unsupported listener is an error.
+    /// A node that runs with them.
     Start,
-    /// A new file: an unsupported listener is left out, and every conversion gets a remark.
+    /// A new file: every conversion gets a remark.
     Import,
 }
 
@@ -162,7 +158,6 @@ impl Translation<'_> {
 
     /// Keeps only the listeners that may serve clients, and returns the first controller listener.
     fn client_listeners(&mut self) -> Result<Option<Endpoint>, String> {
-        let protocols = self.protocols()?;
         let named_controllers = self.text(CONTROLLER_NAMES).to_ascii_uppercase();
         let is_controller = |name: &str| match named_controllers.as_str() {
             "" => name == "CONTROLLER",
@@ -188,15 +183,6 @@ impl Translation<'_> {
                     if setting == LISTENERS && controller.is_none() {
                         controller = Endpoint::parse(item).ok();
                     }
-                } else if let Some(why) = refusal(&name, &protocols) {
-                    match self.purpose {
-                        Purpose::Start => {
-                            return Err(format!(
-                                "{setting} ({source}): {item}: {why}; to serve clients without protection, name the listener PLAINTEXT or map its name to PLAINTEXT"
-                            ));
-                        }
-                        Purpose::Import => self.remarks.push(skipped(&why)),
-                    }
                 } else if setting == ADVERTISED
                     && item.contains("://:")
                     && items(&listeners).any(|listener| listener == item)
@@ -208,7 +194,7 @@ impl Translation<'_> {
             }
             if kept.is_empty() && setting == LISTENERS && !list.is_empty() {
                 return Err(format!(
-                    "{setting} ({source}): {list}: no listener remains for clients; controller listeners do not serve them, and TLS and SASL are not supported"
+                    "{setting} ({source}): {list}: no listener remains for clients; controller listeners do not serve them"
                 ));
             }
             if kept.len() < items(&list).count() {
@@ -220,20 +206,6 @@ impl Translation<'_> {
             }
         }
         Ok(controller)
-    }
-
-    /// The security protocol of each listener name, both in upper case.
-    fn protocols(&self) -> Result<BTreeMap<String, String>, String> {
-        let pair = |item: &str| {
-            let (name, protocol) = item.split_once(':')?;
-            let upper = |text: &str| text.trim().to_ascii_uppercase();
-            Some((upper(name), upper(protocol)))
-        };
-        items(self.text(PROTOCOLS))
-            .map(|item| {
-                pair(item).ok_or_else(|| format!("{PROTOCOLS}: {item:?} is not NAME:PROTOCOL"))
-            })
-            .collect()
     }
 
     fn quorum(&mut self, controller: Option<Endpoint>, own: &[Endpoint]) -> Result<(), String> {
@@ -314,7 +286,7 @@ pub(super) fn known_names() -> impl Iterator<Item = &'static str> {
 
 /// Whether a node reads this name.
 pub(in crate::cli) fn is_known(name: &str) -> bool {
-    known_names().any(|known| known == name)
+    known_names().any(|known| known == name) || Setting::find(name).is_some()
 }
 
 /// For a name that a node does not read: why it matters, if it does.
@@ -355,16 +327,4 @@ fn listener_name(listener: &str) -> String {
         .or_else(|| listener.split_once('='));
     let name = named.map_or(Endpoint::DEFAULT_NAME, |(name, _)| name);
     name.to_ascii_uppercase()
-}
-
-/// Why a listener of this name cannot serve clients. Without a map, only its name says what it is.
-fn refusal(name: &str, protocols: &BTreeMap<String, String>) -> Option<String> {
-    match protocols.get(name).map_or(name, String::as_str) {
-        Endpoint::DEFAULT_NAME => None,
-        protocol if Endpoint::SECURED_NAMES.contains(&protocol) => Some(format!(
-            "it uses {protocol}; TLS and SASL are not supported, so it would be unprotected"
-        )),
-        _ if protocols.is_empty() => None,
-        _ => Some(format!("{PROTOCOLS} has no known security protocol for it")),
-    }
 }

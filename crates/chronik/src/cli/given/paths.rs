@@ -3,16 +3,19 @@
 //! A data directory that already exists under the literal name stays in use, because a node must not
 //! start empty next to its data.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use chronik_server::settings::{Kind, SETTINGS};
+use chronik_server::settings::{Kind, Setting};
 
 use super::Given;
 
 /// Replaces the effective value of every path setting with the path that it means.
 pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
-    for setting in SETTINGS.iter().filter(|setting| setting.kind == Kind::Path) {
-        let values = given.iter_mut().filter(|(name, ..)| name == setting.name);
+    let is_path = |name: &String| Setting::find(name).is_some_and(|row| row.kind == Kind::Path);
+    let names = given.iter().map(|(name, ..)| name.clone());
+    for setting in names.filter(is_path).collect::<BTreeSet<_>>() {
+        let values = given.iter_mut().filter(|(name, ..)| *name == setting);
         let Some((name, value, source)) = values.max_by_key(|(.., source)| *source) else {
             continue;
         };

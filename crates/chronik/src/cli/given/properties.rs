@@ -26,6 +26,17 @@ pub(in crate::cli) fn parse(text: &str) -> BTreeMap<String, String> {
     given
 }
 
+/// Refuses a PEM value whose lines are not continued. Its lines would be reported as unknown names,
+/// and they may be a private key.
+pub(in crate::cli) fn check_pem_values<'a>(
+    mut names: impl Iterator<Item = &'a String>,
+) -> Result<(), String> {
+    match names.any(|name| name.starts_with("-----")) {
+        true => Err("every line of a PEM value but the last must end with a backslash".to_owned()),
+        false => Ok(()),
+    }
+}
+
 fn name_length(line: &str) -> usize {
     let mut is_escaped = false;
     for (index, c) in line.char_indices() {

@@ -1,0 +1,136 @@
+//! The entries of a store, and the certificate chain that belongs to a private key.
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+use crate::certificate::Certificate;
+use crate::der::{self, BIT_STRING, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
+use crate::error::StoreError;
+use crate::{pbe, pem, pkcs12};
+
+/// The content of a store.
+#[derive(Default)]
+pub(crate) struct Entries {
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
+    pub(crate) keys: Vec<Key>,
+}
+
+/// A private key in one of its encodings.
+pub(crate) enum Key {
+    Pkcs8(Vec<u8>),
+    /// Encrypted PKCS#8.
+    Encrypted(Vec<u8>),
+    Pkcs1(Vec<u8>),
+    Sec1(Vec<u8>),
+}
+
+/// Why a store has no key and certificate that belong together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyError {
+    NoKey,
+    NoCertificate,
+    Decryption(StoreError),
+    /// No key is of a supported type and matches a certificate.
+    Mismatch,
+}
+
+impl Entries {
+    /// The content decides the format: Kafka's default type is JKS, under which Java also reads PKCS#12.
+    pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Self> {
+        let text = String::from_utf8_lossy(bytes);
+        let entries = match bytes {
+            [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jks),
+            _ if text.contains(pem::BEGIN) => pem::read(&text),
+            _ if Certificate::parse(bytes).is_some() => Ok(Self {
+                certificates: vec![bytes.to_vec().into()],
+                keys: Vec::new(),
+            }),
+            _ => pkcs12::read(bytes, password),
+        }?;
+        let is_valid = |der: &CertificateDer<'_>| Certificate::parse(der).is_some();
+        match entries.certificates.iter().all(is_valid) {
+            true => Ok(entries),
+            false => Err(StoreError::Malformed),
+        }
+    }
+
+    /// The first key that has a certificate, with that certificate and its issuers. Of several
+    /// certificates for one key, the one that expires last is used.
+    pub(crate) fn into_certified_key(self, password: &str) -> Result<CertifiedKey, KeyError> {
+        let all = self.certificates.iter();
+        let all: Vec<_> = all
+            .filter_map(|der| Some((der, Certificate::parse(der)?)))
+            .collect();
+        let mut error = match (self.keys.is_empty(), all.is_empty()) {
+            (true, _) => return Err(KeyError::NoKey),
+            (_, true) => return Err(KeyError::NoCertificate),
+            _ => KeyError::Mismatch,
+        };
+        for key in self.keys {
+            let key = match key.decrypt(password) {
+                Ok(key) => key,
+                Err(cause) => {
+                    error = KeyError::Decryption(cause);
+                    continue;
+                }
+            };
+            let matching = all.iter().filter_map(|entry| {
+                let completed = with_public_key(&key, entry.1.key);
+                let signer = any_supported_type(completed.as_ref().unwrap_or(&key)).ok()?;
+                let is_match = signer.public_key()?.as_ref() == entry.1.key_info;
+                is_match.then_some((*entry, signer))
+            });
+            if let Some((leaf, signer)) = matching.max_by_key(|(entry, _)| entry.1.not_after) {
+                return Ok(CertifiedKey::new(chain(leaf, &all), signer));
+            }
+        }
+        Err(error)
+    }
+}
+
+impl Key {
+    fn decrypt(self, password: &str) -> der::Result<PrivateKeyDer<'static>> {
+        Ok(match self {
+            Self::Pkcs8(der) => PrivateKeyDer::Pkcs8(der.into()),
+            Self::Encrypted(der) => PrivateKeyDer::Pkcs8(pbe::decrypt_key(&der, password)?.into()),
+            Self::Pkcs1(der) => PrivateKeyDer::Pkcs1(der.into()),
+            Self::Sec1(der) => PrivateKeyDer::Sec1(der.into()),
+        })
+    }
+}
+
+type Entry<'a> = (&'a CertificateDer<'static>, Certificate<'a>);
+
+/// The leaf and its issuers. A key store may also hold unrelated and repeated certificates.
+fn chain<'a>(leaf: Entry<'a>, all: &[Entry<'a>]) -> Vec<CertificateDer<'static>> {
+    let (mut chain, mut next) = (vec![leaf], 0);
+    while let Some(issuer) = chain.get(next).map(|(_, certificate)| certificate.issuer) {
+        for entry in all.iter().filter(|entry| entry.1.subject == issuer) {
+            if entry.1.key != leaf.1.key && chain.iter().all(|known| known.0 != entry.0) {
+                chain.push(*entry);
+            }
+        }
+        next += 1;
+    }
+    chain.into_iter().map(|(der, _)| der.clone()).collect()
+}
+
+/// Java stores an EC key without its public key, which ring requires and verifies. `None` for other keys.
+fn with_public_key(key: &PrivateKeyDer<'_>, public: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let mut encoded = Der(key.secret_der());
+    if let PrivateKeyDer::Pkcs8(_) = key {
+        let mut info = encoded.sequence().ok()?;
+        info.take(INTEGER).and_then(|_| info.take(SEQUENCE)).ok()?;
+        encoded = info.enter(OCTET_STRING).ok()?;
+    }
+    let mut fields = encoded.sequence().ok()?;
+    let version = fields.element(INTEGER).ok()?.encoded;
+    let secret = fields.element(OCTET_STRING).ok()?.encoded;
+    let public = der::encode(
+        CONTEXT + 1,
+        &der::encode(BIT_STRING, &[&[0], public].concat()),
+    );
+    let complete = der::encode(SEQUENCE, &[version, secret, &public].concat());
+    Some(PrivateKeyDer::Sec1(complete.into()))
+}

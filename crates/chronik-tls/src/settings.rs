@@ -1,0 +1,215 @@
+//! Kafka's `ssl.*` settings, and reading the stores that they name.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use chronik_io::fs::{Disk, OpenMode, RealDisk, read_up_to};
+use ring::digest;
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
+
+use crate::config::Credentials;
+use crate::error::{StoreError, TlsError};
+use crate::keystore::{Entries, KeyError};
+
+/// Far more than a bundle of all public roots.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Where keys or certificates are.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Store {
+    /// A PEM or PKCS#12 file.
+    File(PathBuf),
+    /// PEM text.
+    Pem(String),
+}
+
+/// The TLS settings of a listener or a client. The default verifies a server with the system's roots.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct TlsSettings {
+    /// `ssl.keystore.location` or `ssl.keystore.certificate.chain`: the own certificate, and its private
+    /// key unless [`Self::key`] has that.
+    pub keystore: Option<Store>,
+    /// `ssl.keystore.key` or `ssl.key.location`.
+    pub key: Option<Store>,
+    /// `ssl.keystore.password`
+    pub keystore_password: Option<String>,
+    /// `ssl.key.password`; by default the key store's password.
+    pub key_password: Option<String>,
+    /// `ssl.truststore.location` or `ssl.truststore.certificates`; `None` is the system's roots.
+    pub truststore: Option<Store>,
+    /// `ssl.truststore.password`
+    pub truststore_password: Option<String>,
+    /// Whether a client accepts a trusted certificate for any host: an empty
+    /// `ssl.endpoint.identification.algorithm`.
+    pub skip_host_name_check: bool,
+    /// `ssl.enabled.protocols`; empty is TLS 1.2 and 1.3.
+    pub protocols: Vec<String>,
+    /// `ssl.cipher.suites`; empty is all that are supported.
+    pub cipher_suites: Vec<String>,
+}
+
+impl TlsSettings {
+    /// Reads the settings by their Kafka names. `get` returns `None` for a name that is not set.
+    pub fn from_properties<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Self, TlsError> {
+        let text = |name: &str| get(name).filter(|text| !text.is_empty()).map(str::to_owned);
+        let store = |file: &str, inline: &str| match (text(file), text(inline)) {
+            (Some(_), Some(_)) => Err(TlsError(format!(
+                "{file} and {inline} are both set; set only one of them"
+            ))),
+            (Some(path), None) => Ok(Some(Store::File(path.into()))),
+            (None, pem) => Ok(pem.map(Store::Pem)),
+        };
+        let list = |name: &str| {
+            let items = get(name).unwrap_or_default().split(',').map(str::trim);
+            items
+                .filter(|item| !item.is_empty())
+                .map(str::to_owned)
+                .collect()
+        };
+        let identification = get("ssl.endpoint.identification.algorithm").map(str::trim);
+        Ok(Self {
+            keystore: store("ssl.keystore.location", "ssl.keystore.certificate.chain")?,
+            key: store("ssl.key.location", "ssl.keystore.key")?,
+            keystore_password: text("ssl.keystore.password"),
+            key_password: text("ssl.key.password"),
+            truststore: store("ssl.truststore.location", "ssl.truststore.certificates")?,
+            truststore_password: text("ssl.truststore.password"),
+            skip_host_name_check: matches!(identification, Some("" | "none")),
+            protocols: list("ssl.enabled.protocols"),
+            cipher_suites: list("ssl.cipher.suites"),
+        })
+    }
+
+    /// Reads the stores and makes a client's configuration. Blocks on the file system.
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.load()?.client_config()
+    }
+
+    /// Reads the stores. Blocks on the file system.
+    pub fn load(&self) -> Result<Credentials, TlsError> {
+        Credentials::new(self, self.load_identity()?, self.load_trusted()?)
+    }
+
+    /// A digest of the files' contents, which changes when one of them does. Blocks on the file system.
+    pub fn fingerprint(&self) -> Vec<u8> {
+        let mut digest = digest::Context::new(&digest::SHA256);
+        for store in [&self.keystore, &self.key, &self.truststore] {
+            if let Some(Store::File(path)) = store {
+                digest.update(&read_file(path).unwrap_or_default());
+            }
+        }
+        digest.finish().as_ref().to_vec()
+    }
+
+    fn load_identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
+        let Some(store) = &self.keystore else {
+            return match self.key {
+                Some(_) => Err(TlsError("a private key is set without its certificate; set ssl.keystore.location or ssl.keystore.certificate.chain".to_owned())),
+                None => Ok(None),
+            };
+        };
+        let password = self.keystore_password.as_deref();
+        let mut entries = store.read("key store", "ssl.keystore.password", password)?;
+        if let Some(key) = &self.key {
+            entries.keys = key
+                .read("private key", "ssl.keystore.password", password)?
+                .keys;
+        }
+        let password = self.key_password.as_deref().or(password);
+        let certified = entries.into_certified_key(password.unwrap_or_default());
+        let of_key = self.key.as_ref().unwrap_or(store);
+        certified.map(Some).map_err(|error| {
+            TlsError(match error {
+                KeyError::NoKey => format!("there is no private key in {of_key}; add it there, or set ssl.key.location (on a node chronik.ssl.key.location)"),
+                KeyError::NoCertificate => format!("there is no certificate in {store}"),
+                KeyError::Decryption(error) => format!(
+                    "cannot decrypt the private key in {of_key}: {}",
+                    of_key.explain(error, "ssl.key.password")
+                ),
+                KeyError::Mismatch => format!(
+                    "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384) or Ed25519"
+                ),
+            })
+        })
+    }
+
+    fn load_trusted(&self) -> Result<Option<Vec<CertificateDer<'static>>>, TlsError> {
+        let Some(store) = &self.truststore else {
+            return Ok(None);
+        };
+        let password = self.truststore_password.as_deref();
+        let entries = store.read("trust store", "ssl.truststore.password", password)?;
+        match entries.certificates.is_empty() {
+            true => Err(TlsError(format!("there is no certificate in {store}"))),
+            false => Ok(Some(entries.certificates)),
+        }
+    }
+}
+
+/// Shows no password and no key.
+impl fmt::Debug for TlsSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TlsSettings")
+            .field("keystore", &self.keystore)
+            .field("truststore", &self.truststore)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    fn read(&self, role: &str, setting: &str, password: Option<&str>) -> Result<Entries, TlsError> {
+        let failed = |why: String| TlsError(format!("cannot read the {role} in {self}: {why}"));
+        let bytes = match self {
+            Self::File(path) => read_file(path).map_err(|error| failed(error.to_string()))?,
+            Self::Pem(text) => text.clone().into_bytes(),
+        };
+        Entries::read(&bytes, password).map_err(|error| failed(self.explain(error, setting)))
+    }
+
+    fn explain(&self, error: StoreError, password_setting: &str) -> String {
+        let file = match self {
+            Self::File(path) => path.as_path(),
+            Self::Pem(_) => Path::new("FILE"),
+        };
+        let shown = file.display();
+        match error {
+            StoreError::Malformed => "it is neither valid PEM nor PKCS#12 in DER".to_owned(),
+            StoreError::Password => format!("the password is wrong or missing ({password_setting})"),
+            StoreError::Algorithm => "its encryption is not supported; export it again with AES-256-CBC, PBKDF2 and an HMAC".to_owned(),
+            StoreError::TraditionalEncryption => format!(
+                "OpenSSL's traditional key encryption is not supported; convert the key with `openssl pkcs8 -topk8 -in {shown} -out NEW_FILE`"
+            ),
+            StoreError::Jks => format!(
+                "JKS stores are not supported; convert it with `keytool -importkeystore -srckeystore {shown} -destkeystore {} -deststoretype PKCS12`",
+                file.with_extension("converted.p12").display()
+            ),
+        }
+    }
+}
+
+/// The path, and never the text, which may hold a key.
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => path.display().fmt(f),
+            Self::Pem(_) => f.write_str("the inline PEM text"),
+        }
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let file = RealDisk::new().open(path, OpenMode::Read)?;
+    let length = Some(file.len()?).filter(|length| *length <= FILE_BYTES_MAX);
+    let length = length.and_then(|length| usize::try_from(length).ok());
+    Ok(read_up_to(&*file, 0, length.ok_or(io::ErrorKind::FileTooLarge)?)?.into())
+}

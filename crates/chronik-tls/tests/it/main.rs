@@ -1,0 +1,3 @@
+//! Tests with stores that openssl and keytool have written.
+
+mod stores;
