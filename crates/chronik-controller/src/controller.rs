@@ -27,6 +27,7 @@ use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName,
     Uuid,
 };
+use chronik_variants::BrokenVariant;
 
 use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
@@ -319,8 +320,9 @@ fn allocate_producer_ids(
     records.push(MetadataRecord::ProducerIdsAllocated {
         next: ProducerId::new(next),
     });
+    let is_reused = BrokenVariant::ProducerIdsReused.is_active();
     Ok(ProducerIdBlock {
-        start,
+        start: if is_reused { ProducerId::new(0) } else { start },
         len: PRODUCER_ID_BLOCK,
     })
 }

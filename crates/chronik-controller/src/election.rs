@@ -24,6 +24,7 @@
 //! inactive broker leads or is in an ISR: the caller takes it out of the target ISR).
 
 use chronik_types::NodeId;
+use chronik_variants::BrokenVariant;
 
 use crate::durability::effective_min_isr;
 use crate::record::PartitionRegistration;
@@ -83,6 +84,12 @@ impl Election<'_> {
         before: &PartitionRegistration,
         mut after: PartitionRegistration,
     ) -> Option<PartitionRegistration> {
+        if BrokenVariant::LeaderOutsideIsr.is_active()
+            && !after.isr.iter().any(|node| before.leader == Some(*node))
+        {
+            after.isr.clone_from(&after.replicas);
+            after.isr.retain(|node| (self.is_active)(*node));
+        }
         let mut is_unclean = false;
         if after.isr.is_empty() {
             let held = |node: &NodeId| self.held(before, *node) && (self.is_active)(*node);
@@ -121,7 +128,8 @@ impl Election<'_> {
         }
         let mut earlier = before.replicas.iter();
         let has_lost_one = earlier.any(|node| !after.replicas.contains(node));
-        if after.leader != before.leader || has_lost_one {
+        let keeps_epoch = BrokenVariant::LeaderEpochNotRaised.is_active();
+        if (after.leader != before.leader && !keeps_epoch) || has_lost_one {
             after.leader_epoch = before.leader_epoch.next();
         }
         if is_unclean {

@@ -11,6 +11,7 @@ mod snapshot;
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use chronik_variants::BrokenVariant;
 
 use crate::batch::Header;
 use crate::error::AppendError;
@@ -82,7 +83,8 @@ impl Producers {
         let Some(batch) = header.producer else {
             return Ok(Relation::Next);
         };
-        let Some(first) = batch.first_sequence else {
+        let is_checked = !BrokenVariant::NoDuplicateCheck.is_active();
+        let Some(first) = batch.first_sequence.filter(|_| is_checked) else {
             return Ok(Relation::Next);
         };
         let out_of_order = |expected| {

@@ -16,6 +16,7 @@
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
+use chronik_variants::BrokenVariant;
 
 /// The pause after an answer that cannot be used. Short (Kafka's `replica.fetch.backoff.ms` is a
 /// second): after an election the leader may learn of it last, and commits nothing while we pause.
@@ -191,12 +192,15 @@ impl Follower {
             Activity::Paused(until) => now >= until,
             Activity::Changing | Activity::Stale | Activity::Ahead => false,
         };
+        let unsynced_end = BrokenVariant::FollowerReportsBeforeSync
+            .is_active()
+            .then_some(log.log_end);
         may_fetch.then_some(FetchPosition {
             leader_epoch: self.leader_epoch,
             fetch_offset: log.log_end,
             last_fetched_epoch: log.last_epoch,
             log_start: log.log_start,
-            durable_offset: log.durable_end,
+            durable_offset: unsynced_end.or(log.durable_end),
             high_watermark: self.high_watermark,
         })
     }

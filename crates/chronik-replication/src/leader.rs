@@ -24,6 +24,7 @@ use std::time::Duration;
 use chronik_types::{
     BrokerEpoch, Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionEpoch,
 };
+use chronik_variants::BrokenVariant;
 
 use crate::acks::{Acks, AppendRefused, MinIsr};
 use crate::registration::{Brokers, Registration};
@@ -211,6 +212,7 @@ impl Leader {
     /// follower always has one.
     pub fn check_epoch(&self, current: Option<LeaderEpoch>) -> Result<(), EpochRefused> {
         match current {
+            _ if BrokenVariant::NoLeaderEpochCheck.is_active() => Ok(()),
             Some(epoch) if epoch < self.epoch => Err(EpochRefused::Fenced),
             Some(epoch) if epoch > self.epoch => Err(EpochRefused::Unknown),
             _ => Ok(()),
@@ -345,6 +347,11 @@ impl Leader {
             .followers
             .iter()
             .filter(|f| f.is_awaited || self.may_be_in_sync(f.node))
+            .skip(
+                BrokenVariant::HighWatermarkIgnoresReplica
+                    .is_active()
+                    .into(),
+            )
             .map(|f| f.position(self.settings.durability).unwrap_or(Offset::ZERO))
             .fold(self.log.durable_end, Offset::min);
         if committed <= self.high_watermark {

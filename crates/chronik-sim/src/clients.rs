@@ -5,6 +5,7 @@
 //! may write twice, as in Kafka. Absent: what is right and wrong; the checker knows that.
 
 mod auto_create;
+mod fencing;
 mod group_wire;
 mod keyed;
 mod members;
@@ -447,6 +448,7 @@ impl Clients {
         }
         self.recorder.read_to_the_end();
         self.recorder.note("everything is read");
+        self.check_epoch_fencing().await;
         Ok(())
     }
 

@@ -25,13 +25,16 @@ mod panics;
 mod recorder;
 mod roster;
 mod run;
+mod scenario;
 mod settings;
 pub mod steered;
 mod trouble;
+pub mod variants;
 mod watch;
 mod world;
 
 pub use machine::{Entry, Variant};
 pub use operation::{Operation, Response};
 pub use run::Report;
+pub use scenario::Scenario;
 pub use world::Stuck;

@@ -7,7 +7,7 @@
 //! ```
 //! Checked: I1, I2, I7, I9, I10 by the checker of `chronik-verify`, contents byte by byte, log
 //! ends that never go back, that the node ends itself only where a disk fails, that it always comes
-//! back, that nothing panics, and that after the last trouble everything ends within bounded time.
+//! back with intact logs (I13), that nothing panics, and that after the last trouble everything ends within bounded time.
 //! Absent: other nodes, static members, transactions, retention and bit rot.
 
 use std::time::Duration;
@@ -21,6 +21,9 @@ use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::trouble::{Trouble, millis};
 use crate::world::{Stuck, World};
+
+/// What recovery logs about a log that lacks synced bytes.
+const LOG_OFFLINE: &str = r#"event="log_offline""#;
 
 /// Runs a seed to its end.
 #[must_use]
@@ -57,6 +60,12 @@ fn all(world: &mut World<'_>, clients: &Clients) -> Result<(), Stuck> {
     }
     world.note("no more trouble");
     world.until_ready()?;
+    // These faults corrupt nothing that was synced.
+    if world.plan.variant == Variant::Honest && world.recorder.has_noted(0, LOG_OFFLINE) {
+        return Err(Stuck(
+            "I13: recovery finds a log corrupt after a crash".to_owned(),
+        ));
+    }
     world.run_for(Duration::from_millis(500))?;
     world.until_groups_are_stable(clients)?;
     world.end_clients(clients)

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chronik_verify::history::{Operation, Outcome};
-use chronik_verify::{History, check};
+use chronik_verify::{Anomaly, History, check};
 use tracing::Level;
 
 use crate::clients::{Clients, Groups, KEYED, Keys, Made, Restless, Upkeep};
@@ -33,6 +33,8 @@ pub struct Report {
     pub history: History,
     /// Promises that were broken, in words.
     pub violations: Vec<String>,
+    /// Those of the violations that the history checker found.
+    pub anomalies: Vec<Anomaly>,
     /// Virtual time in all.
     pub elapsed: Duration,
     /// How often nodes were started.
@@ -138,13 +140,15 @@ pub(crate) fn run(
         recorder.violation(format_args!("a panic: {message}"));
     }
     let (log, history, mut violations) = recorder.take();
-    violations.extend(check(&history).iter().map(ToString::to_string));
+    let anomalies = check(&history);
+    violations.extend(anomalies.iter().map(ToString::to_string));
     Report {
         snapshots_installed: log.text().matches(SNAPSHOT_INSTALLED).count(),
         log,
         settings: plan.settings.to_string(),
         history,
         violations,
+        anomalies,
         elapsed: world.sim.elapsed(),
         starts: world.starts(),
         offsets_compacted: is_compacted(&world, "__consumer_offsets"),

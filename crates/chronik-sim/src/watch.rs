@@ -24,7 +24,7 @@ type Partition = (TopicId, PartitionId);
 /// What was seen so far.
 #[derive(Default)]
 pub(crate) struct Watch {
-    leaders: BTreeMap<(Partition, LeaderEpoch), Life>,
+    leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Life>>,
     high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
     applied: BTreeMap<Life, LogIndex>,
@@ -184,6 +184,19 @@ impl Watch {
                 key.topic, key.partition, now.high_watermark
             ));
         }
+        // Also within an epoch: a follower must not become its second leader.
+        if now.leads {
+            let lives = self
+                .leaders
+                .entry((partition, now.leader_epoch))
+                .or_default();
+            if lives.insert(life) && lives.len() > 1 {
+                recorder.violation(format_args!(
+                    "I3: {}-{} has several leaders in epoch {}: {lives:?}",
+                    key.topic, key.partition, now.leader_epoch
+                ));
+            }
+        }
         if before.is_some_and(|(epoch, _)| epoch == now.leader_epoch) {
             return;
         }
@@ -195,16 +208,6 @@ impl Watch {
             now.leader_epoch,
             now.high_watermark
         ));
-        if now.leads {
-            let leads = (partition, now.leader_epoch);
-            let first = *self.leaders.entry(leads).or_insert(life);
-            if first != life {
-                recorder.violation(format_args!(
-                    "I3: {}-{} has two leaders in epoch {}: {first:?} and {life:?}",
-                    key.topic, key.partition, now.leader_epoch
-                ));
-            }
-        }
     }
 }
 

@@ -2,24 +2,33 @@
 
 use super::{Finding, SourceFile};
 
+/// The deliberate bugs. Its `sim` feature compiles them in.
+const VARIANTS: &str = "chronik-variants";
+
 /// `a -> b` means that a may depend on b. Everything that is not here is an error.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-types", &[]),
+    (VARIANTS, &[]),
     ("chronik-protocol", &["chronik-types"]),
     ("chronik-io", &["chronik-types"]),
-    ("chronik-controller", &["chronik-types"]),
-    ("chronik-replication", &["chronik-types"]),
+    ("chronik-controller", &["chronik-types", VARIANTS]),
+    ("chronik-replication", &["chronik-types", VARIANTS]),
     (
         "chronik-coordinator",
-        &["chronik-types", "chronik-protocol"],
+        &["chronik-types", "chronik-protocol", VARIANTS],
     ),
     (
         "chronik-log",
-        &["chronik-types", "chronik-protocol", "chronik-io"],
+        &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
     ),
     (
         "chronik-raft",
-        &["chronik-types", "chronik-controller", "chronik-io"],
+        &[
+            "chronik-types",
+            "chronik-controller",
+            "chronik-io",
+            VARIANTS,
+        ],
     ),
     ("chronik-tls", &["chronik-io"]),
     (
@@ -44,6 +53,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-raft",
             "chronik-tls",
             "chronik-client",
+            VARIANTS,
         ],
     ),
     (
@@ -107,6 +117,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-client",
             "chronik-server",
             "chronik-verify",
+            VARIANTS,
         ],
     ),
 ];
@@ -120,6 +131,7 @@ const CONFINED: &[(&str, &[&str])] = &[
 
 /// Crates without tokio, files, sockets, clock or entropy, by manifest.
 const PURE: &[&str] = &[
+    VARIANTS,
     "chronik-types",
     "chronik-protocol",
     "chronik-controller",
@@ -140,7 +152,36 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let manifests = files
         .iter()
         .filter(|f| f.path.starts_with("crates/") && f.path.ends_with("/Cargo.toml"));
-    manifests.flat_map(check_manifest).collect()
+    let mut findings: Vec<_> = manifests.flat_map(check_manifest).collect();
+    findings.extend(files.iter().flat_map(check_variants_are_off));
+    findings
+}
+
+/// Only the simulation's manifest may turn on the broken variants: every other one names their crate
+/// in a form that enables no feature, and the crate has no default feature.
+fn check_variants_are_off(file: &SourceFile) -> Vec<Finding> {
+    const PLAIN: &[&str] = &[
+        "chronik-variants.workspace = true",
+        r#"chronik-variants = { path = "crates/chronik-variants" }"#,
+        r#""crates/chronik-variants","#,
+    ];
+    if !file.path.ends_with("Cargo.toml") {
+        return Vec::new();
+    }
+    let may_enable = |line: &str| match file.crate_name() {
+        Some("chronik-sim") => false,
+        Some(VARIANTS) => line.starts_with("default"),
+        _ => line.contains(VARIANTS) && !line.starts_with('#') && !PLAIN.contains(&line),
+    };
+    let lines = (1..).zip(file.text.lines());
+    lines
+        .filter(|(_, text)| may_enable(text.trim()))
+        .map(|(line, _)| Finding {
+            path: file.path.clone(),
+            line,
+            what: format!("only chronik-sim may turn on a feature of {VARIANTS}"),
+        })
+        .collect()
 }
 
 fn check_manifest(manifest: &SourceFile) -> Vec<Finding> {

@@ -10,6 +10,7 @@ const LINES_MAX: usize = 1000;
 /// The crates that are linked into the simulation, where everything has to repeat.
 const SIMULATED: &[&str] = &[
     "chronik-types",
+    "chronik-variants",
     "chronik-protocol",
     "chronik-io",
     "chronik-controller",

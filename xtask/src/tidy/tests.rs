@@ -193,6 +193,31 @@ fn crates_depend_only_along_the_arrows() {
 }
 
 #[test]
+fn only_the_simulation_compiles_the_broken_variants_in() {
+    let enabled = r#"chronik-variants = { workspace = true, features = ["sim"] }"#;
+    let log = "crates/chronik-log/Cargo.toml";
+    for (path, section, line) in [
+        (log, "dependencies", enabled),
+        (log, "dev-dependencies", enabled),
+        (log, "features", r#"default = ["chronik-variants/sim"]"#),
+        (log, "dependencies.chronik-variants", "workspace = true"),
+        ("Cargo.toml", "workspace.dependencies", enabled),
+        (
+            "crates/chronik-variants/Cargo.toml",
+            "features",
+            r#"default = ["sim"]"#,
+        ),
+    ] {
+        says(path, &format!("[{section}]\n{line}\n"), "only chronik-sim");
+    }
+    silent(log, "[dependencies]\nchronik-variants.workspace = true\n");
+    silent(
+        "crates/chronik-sim/Cargo.toml",
+        &format!("[dependencies]\n{enabled}\n"),
+    );
+}
+
+#[test]
 fn test_dependencies_may_point_back() {
     let text = "[dev-dependencies]\nchronik-server.workspace = true\n";
     silent("crates/chronik-log/Cargo.toml", text);

@@ -157,11 +157,19 @@ pub(super) const STAGES: &[Stage] = &[
         run: doc,
     },
     Stage {
+        name: "variants",
+        about: "the simulation finds each deliberately broken variant",
+        after: &["build", "simbuild", "sim"],
+        is_long: true,
+        minutes_max: 30,
+        run: variants,
+    },
+    Stage {
         name: "accept",
         about: "the acceptance runs with small counts",
         after: &[
             "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
-            "doc",
+            "doc", "variants",
         ],
         is_long: true,
         minutes_max: 15,
@@ -172,7 +180,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
         after: &[
             "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
-            "doc", "accept",
+            "doc", "variants", "accept",
         ],
         is_long: true,
         minutes_max: 30,
@@ -242,6 +250,13 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
 
 fn sim(run: &Run, mode: &str) -> Result<(), String> {
     run.cargo(beside_tests("test", &[mode, "-p", "chronik-sim"]))
+}
+
+fn variants(run: &Run) -> Result<(), String> {
+    run.cargo(beside_tests(
+        "run",
+        &["-p", "chronik-sim", "--", "variants"],
+    ))
 }
 
 fn clippy(run: &Run) -> Result<(), String> {

@@ -3,6 +3,7 @@
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use chronik_protocol::generated::list_groups_response::ListedGroup;
 use chronik_types::ErrorCode;
+use chronik_variants::BrokenVariant;
 
 use super::{GROUP_TYPE, Group, GroupEvent, GroupState};
 use crate::Now;
@@ -102,7 +103,9 @@ impl Group {
         // Somebody outside is no member.
         let member = commit.member.as_deref().unwrap_or_default();
         self.check_member(member, commit.instance.as_ref())?;
-        self.check_generation(commit.generation.unwrap_or(-1))?;
+        if !BrokenVariant::NoGenerationCheck.is_active() {
+            self.check_generation(commit.generation.unwrap_or(-1))?;
+        }
         match self.state {
             GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             GroupState::Empty | GroupState::PreparingRebalance | GroupState::Stable => {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use chronik_io::ExitCode;
 use chronik_io::fs::{File, OpenMode};
 use chronik_types::{Durability, Offset};
+use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
 use super::{Gate, OWNER_FILE, PartitionLog, State, Written};
@@ -63,7 +64,8 @@ pub(crate) async fn sync(shared: &Shared, works: &[CheckpointWork]) {
     let Some(first) = first.or_else(|| works.iter().find_map(|work| work.dir.as_ref())) else {
         return;
     };
-    let files: Vec<_> = taken().map(|(_, file, _)| Arc::clone(file)).collect();
+    let synced = taken().filter(|_| !BrokenVariant::CheckpointWithoutSync.is_active());
+    let files: Vec<_> = synced.map(|(_, file, _)| Arc::clone(file)).collect();
     let syncs = &shared.stats.checkpoint_syncs;
     syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
     if let Err(e) = disk.sync_files(files).await {

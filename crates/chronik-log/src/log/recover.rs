@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
+use chronik_variants::BrokenVariant;
 
 use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;
@@ -300,6 +301,9 @@ impl PartitionLog {
         state.journaled_start = state.log_start;
         state.epochs.truncate_start(found.log_start);
         state.durable_end = state.log_end;
+        if BrokenVariant::ProducerStateLost.is_active() {
+            state.producers = Producers::default();
+        }
         let start = state.log_start;
         log.apply_log_start(&mut state, start)?;
         log.written.store(state.assigned, Ordering::Relaxed);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use chronik_io::ExitCode;
 use chronik_io::sync::Mutex;
 use chronik_io::task::spawn_owner;
+use chronik_variants::BrokenVariant;
 use tokio::sync::{oneshot, watch};
 
 use super::Logs;
@@ -131,6 +132,9 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
     let _ = shared.queue.ask_for_next_file().await;
     // The file being written now is the oldest a concurrent append can go into.
     let mut needed_from = shared.files.current_sequence();
+    if BrokenVariant::JournalRecycledEarly.is_active() {
+        shared.files.recycle(shared, needed_from).await?;
+    }
     let mut waits = Vec::new();
     for logs in in_parts(shared, &shared.dirty()) {
         waits.extend(checkpoint_some(shared, logs, everything).await?);

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use chronik_controller::codec::Writer;
 use chronik_io::fs::OpenMode;
 use chronik_io::{Env, ExitCode};
+use chronik_variants::BrokenVariant;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -194,6 +195,9 @@ impl LogWriter {
         tail.segment.max_index = tail.segment.max_index.max(gathered.max_index);
         let file = tail.file.clone();
         self.next_batch += 1;
+        if BrokenVariant::MetadataWithoutSync.is_active() && !has_rolled {
+            return file.write_at(&bufs, end);
+        }
         file.commit(bufs, end).await?;
         if has_rolled {
             // The name counts once something in the file does.

@@ -17,6 +17,7 @@
 use std::time::Duration;
 
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, PartitionEpoch};
+use chronik_variants::BrokenVariant;
 
 use super::replica::Replica;
 use super::{Leader, LeaderEffects};
@@ -168,7 +169,15 @@ impl Leader {
             f.is_within(self.settings.lag_max, now)
                 && (self.isr.contains(&f.node) || self.may_join(f, brokers))
         };
-        let members = self.followers.iter().filter(belongs);
+        let joins_early = |f: &Replica| {
+            BrokenVariant::IsrExpandsEarly.is_active()
+                && f.broker_epoch.is_some()
+                && f.broker_epoch == brokers(f.node)
+        };
+        let members = self
+            .followers
+            .iter()
+            .filter(|f| belongs(f) || joins_early(f));
         let isr: Vec<_> = std::iter::once((self.node, None))
             .chain(members.map(|f| (f.node, f.broker_epoch)))
             .collect();

@@ -22,6 +22,7 @@ use chronik_log::{AppendAsLeader, AppendError};
 use chronik_protocol::{BatchBuilder, Codec, Str};
 use chronik_replication::{Acks, AppendRefused};
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, TopicId};
+use chronik_variants::BrokenVariant;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::LoadFacts;
@@ -295,8 +296,10 @@ impl<S: ServedShard> Serving<S> {
         if batch.len() > self.partition.rules().max_message_bytes {
             return Err(AppendFailed::TooLarge);
         }
+        let is_early = BrokenVariant::CommitBeforeReplication.is_active();
+        let acks = if is_early { Acks::Leader } else { Acks::All };
         self.partition
-            .append(Acks::All, |log, leadership| {
+            .append(acks, |log, leadership| {
                 if leadership.since != self.since {
                     return Err(AppendError::Closed);
                 }

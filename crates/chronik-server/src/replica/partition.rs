@@ -30,6 +30,7 @@ use chronik_replication::{
     Registration,
 };
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionId, TopicName};
+use chronik_variants::BrokenVariant;
 use tokio::sync::{Notify, oneshot};
 
 pub(crate) use follower::{AfterFetch, NextFetch};
@@ -442,6 +443,9 @@ impl Partition {
         leader.on_append(self.replication.clock.now(), offsets.log_end);
         // In `quorum-memory` an append is durable at once, and the journal tells nobody.
         state.advance(offsets.durable_end);
+        if BrokenVariant::AckBeforeSync.is_active() {
+            state.advance(offsets.log_end);
+        }
         for handle in &state.followers {
             handle.records.mark(handle.index);
         }
@@ -653,6 +657,9 @@ impl State {
     }
 
     fn fail_appends(&mut self) {
+        if BrokenVariant::AckAfterLeadershipLost.is_active() {
+            release(&mut self.for_committed, Offset::new(i64::MAX));
+        }
         let waiting = std::mem::take(&mut self.for_durable);
         let committed = std::mem::take(&mut self.for_committed);
         for reply in waiting.into_values().chain(committed.into_values()) {

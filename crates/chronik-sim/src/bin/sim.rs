@@ -1,7 +1,8 @@
 //! `sim`: runs seeds of the simulation.
 //!
 //! Seeds run side by side, one in a thread, and are told in their order. Standard output holds what the
-//! seeds determine and nothing else; progress and durations go to standard error. Ends with 0 if all is well, 1 after a violation, 2 if it was asked wrongly.
+//! seeds determine and nothing else; progress and durations go to standard error. Ends with 0 if all is well, 1 after a violation,
+//! 2 after a usage error. `sim variants` ends with 1 if a broken variant is not found.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,13 +10,17 @@ use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use chronik_sim::cluster_scenario::{self, Kind};
-use chronik_sim::{Report, Variant, node_scenario};
+use chronik_sim::cluster_scenario::Kind;
+use chronik_sim::variants::{self, CASES, Case};
+use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND]
+const USAGE: &str = "usage: sim [node | cluster] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+       sim variants [NAME...]
   node          one node only
   cluster       three nodes only
+  variants      search for the named broken variants, or all; fail if one is not found
+  --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
   --seeds A..B  run the seeds from A to B, both included (default 1..20)
   --minutes M   begin no further seed after M minutes; without seeds, run from 1 until then
@@ -23,21 +28,6 @@ const USAGE: &str = "usage: sim [node | cluster] [--seed N | --seeds A..B] [--mi
   --log         print the whole event log of each seed
   --debug       have nodes log at level debug, which gives the event log another hash
   --only KIND   faults of one kind for the three nodes, with fixed limits";
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Scenario {
-    Node,
-    Cluster,
-}
-
-impl Scenario {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Cluster => "cluster",
-        }
-    }
-}
 
 struct Asked {
     scenarios: Vec<Scenario>,
@@ -47,17 +37,50 @@ struct Asked {
     log: bool,
     level: Level,
     only: Option<Kind>,
+    variant: Option<&'static Case>,
 }
 
 fn main() -> ExitCode {
-    match parse(std::env::args().skip(1)) {
-        Ok(asked) => run_all(&asked),
+    let mut args = std::env::args().skip(1).peekable();
+    let ended = match args.next_if_eq("variants") {
+        Some(_) => search_variants(args),
+        None => parse(args).map(|asked| run_all(&asked)),
+    };
+    match ended {
+        Ok(code) => code,
         Err(problem) => {
             let kinds: Vec<_> = Kind::names().collect();
             eprintln!("{problem}\n{USAGE}: {}", kinds.join(", "));
             ExitCode::from(2)
         }
     }
+}
+
+fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, String> {
+    let named = names.map(|name| Case::named(&name));
+    let mut cases = named.collect::<Result<Vec<_>, _>>()?;
+    if cases.is_empty() {
+        cases.extend(CASES);
+    }
+    let (mut search, mut missed) = (variants::Search::default(), 0);
+    for case in &cases {
+        let (name, scenario, begun) = (case.name, case.scenario.name(), Instant::now());
+        match search.find(case) {
+            Ok(variants::Finding { seed, violation }) => {
+                println!(
+                    "{name}: found by {scenario} seed {seed} of {}: {violation}",
+                    case.seeds
+                );
+            }
+            Err(reason) => {
+                println!("{name}: NOT FOUND: {reason}");
+                missed += 1;
+            }
+        }
+        eprintln!("{name}: {:.1?}", begun.elapsed());
+    }
+    println!("{} of {} variants found", cases.len() - missed, cases.len());
+    Ok(ExitCode::from(u8::from(missed > 0)))
 }
 
 fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
@@ -70,6 +93,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
         log: false,
         level: Level::INFO,
         only: None,
+        variant: None,
     };
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
@@ -92,6 +116,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "--log" => asked.log = true,
             "--debug" => asked.level = Level::DEBUG,
             "--only" => asked.only = Some(value()?.parse()?),
+            "--variant" => asked.variant = Some(Case::named(&value()?)?),
             _ => return Err(format!("{arg:?} is not known")),
         }
     }
@@ -153,10 +178,8 @@ fn work(
 ) {
     while let Some((place, (scenario, seed))) = next() {
         let begun = Instant::now();
-        let report = match scenario {
-            Scenario::Node => node_scenario::run(seed, Variant::Honest, asked.level),
-            Scenario::Cluster => cluster_scenario::run(seed, asked.only, asked.level),
-        };
+        let run = || scenario.run(seed, asked.only, asked.level);
+        let report = asked.variant.map_or_else(run, |case| case.variant.run(run));
         let run = (place, scenario, seed, report, begun.elapsed());
         if ended.send(run).is_err() {
             return;
@@ -172,7 +195,7 @@ fn tell_in_order(asked: &Asked, ended: &mpsc::Receiver<Ended>) -> Vec<String> {
         waiting.insert(place, (scenario, seed, report));
         while let Some((scenario, seed, report)) = waiting.remove(&next) {
             next += 1;
-            print(scenario.name(), seed, &report, asked.log);
+            print(scenario.name(), seed, &report, asked);
             if !report.violations.is_empty() {
                 failed.push(format!("{} {seed}", scenario.name()));
             }
@@ -181,8 +204,8 @@ fn tell_in_order(asked: &Asked, ended: &mpsc::Receiver<Ended>) -> Vec<String> {
     failed
 }
 
-fn print(name: &str, seed: u64, report: &Report, log: bool) {
-    if log {
+fn print(name: &str, seed: u64, report: &Report, asked: &Asked) {
+    if asked.log {
         print!("{}", report.log.text());
     }
     println!("{name} {seed}: {}", report.summary());
@@ -191,6 +214,10 @@ fn print(name: &str, seed: u64, report: &Report, log: bool) {
     }
     if !report.violations.is_empty() {
         println!("  settings: {}", report.settings);
-        println!("  replay: cargo xtask sim {name} --seed {seed} --log");
+        let variant = asked
+            .variant
+            .map(|case| format!(" --variant {}", case.name));
+        let variant = variant.unwrap_or_default();
+        println!("  replay: cargo xtask sim {name} --seed {seed}{variant} --log");
     }
 }

@@ -19,6 +19,7 @@ use chronik_protocol::{
     retain, rewrite_demand, without_records,
 };
 use chronik_types::{Offset, ProducerEpoch, ProducerId};
+use chronik_variants::BrokenVariant;
 
 use super::offset_map::OffsetMap;
 use super::transactions::{Aborted, Observed};
@@ -154,10 +155,11 @@ impl Filter {
 
     /// Whether a record stays; `horizon` is the delete horizon of its batch.
     fn stays(&self, record: StoredRecord<'_>, horizon: Option<i64>) -> bool {
+        let off_by_one = i64::from(BrokenVariant::CompactionDropsLastValue.is_active());
         let is_last = |key| {
             self.map
                 .get(key)
-                .is_none_or(|last| record.offset >= last.get())
+                .is_none_or(|last| record.offset >= last.get() + off_by_one)
         };
         let in_time = record.has_value || horizon.is_none_or(|horizon| self.now < horizon);
         record.offset >= self.upto.get() || (in_time && record.key.is_some_and(is_last))

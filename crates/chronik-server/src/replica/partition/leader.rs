@@ -10,6 +10,7 @@ use chronik_replication::{
     LeaderEffects, Registration,
 };
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
+use chronik_variants::BrokenVariant;
 
 use super::{Partition, PartitionError, State};
 use crate::replica::error_code::{of_log, of_partition, of_read};
@@ -109,7 +110,8 @@ impl Partition {
                 .log
                 .epoch_end(last)
                 .ok_or(ReplicaFetchError::OutOfRange { log_start })?;
-            if epoch < last || end_offset < held.log_end {
+            let diverges = epoch < last || end_offset < held.log_end;
+            if diverges && !BrokenVariant::NoTruncation.is_active() {
                 return Err(ReplicaFetchError::Diverges(Diverging { epoch, end_offset }));
             }
         }

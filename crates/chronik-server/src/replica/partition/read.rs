@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chronik_io::task;
 use chronik_log::{FileRegion, LogRead, ReadError};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset};
+use chronik_variants::BrokenVariant;
 
 use super::{Partition, Positions};
 use crate::replica::error_code::of_read;
@@ -46,7 +47,10 @@ impl Partition {
         positions: Positions,
         throttle: &ColdReadThrottle,
     ) -> Result<Records, ErrorCode> {
-        let (from, upto) = (request.from, positions.high_watermark);
+        let (from, mut upto) = (request.from, positions.high_watermark);
+        if BrokenVariant::ReadPastHighWatermark.is_active() {
+            upto = self.log.offsets().log_end;
+        }
         if from < positions.log_start || from > self.log.offsets().log_end {
             return Err(ErrorCode::OffsetOutOfRange);
         }

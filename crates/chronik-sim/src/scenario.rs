@@ -1,0 +1,35 @@
+//! The choice between the two scenarios that draw their faults from a seed.
+
+use tracing::Level;
+
+use crate::cluster_scenario::{self, Kind};
+use crate::{Report, Variant, node_scenario};
+
+/// A scenario with random faults.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Scenario {
+    /// [`node_scenario`]
+    Node,
+    /// [`cluster_scenario`]
+    Cluster,
+}
+
+impl Scenario {
+    /// Its name on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Cluster => "cluster",
+        }
+    }
+
+    /// Runs one seed. `only` limits a cluster's faults to one kind.
+    #[must_use]
+    pub fn run(self, seed: u64, only: Option<Kind>, level: Level) -> Report {
+        match self {
+            Self::Node => node_scenario::run(seed, Variant::Honest, level),
+            Self::Cluster => cluster_scenario::run(seed, only, level),
+        }
+    }
+}

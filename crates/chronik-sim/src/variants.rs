@@ -1,0 +1,151 @@
+//! The proof that the simulation can fail: each broken variant of the node must be found within a
+//! stated number of ordinary seeds.
+//!
+//! A finding is an anomaly of the history checker, or else the violation of a numbered invariant,
+//! on a seed that is clean without the variant. A run that only hangs, or panics for another reason,
+//! does not count. Absent: the bugs themselves (`chronik-variants`).
+
+use std::collections::BTreeSet;
+
+use chronik_variants::BrokenVariant;
+use chronik_verify::Anomaly;
+use tracing::Level;
+
+use crate::Scenario::{Cluster, Node};
+use crate::{Report, Scenario};
+
+/// A variant, and where the simulation must find it.
+#[derive(Clone, Copy, Debug)]
+pub struct Case {
+    /// Its name on the command line and in `docs/invariants.md`.
+    pub name: &'static str,
+    /// The bug.
+    pub variant: BrokenVariant,
+    /// The scenario that must find it.
+    pub scenario: Scenario,
+    /// One of the seeds from 1 to this one must find it. Any change to the node changes what a seed
+    /// does, so this is several times the number that a search usually needs.
+    pub seeds: u64,
+}
+
+/// Every variant.
+#[rustfmt::skip]
+pub const CASES: &[Case] = &[
+    case("ack-before-sync", BrokenVariant::AckBeforeSync, Node, 20),
+    case("checkpoint-without-sync", BrokenVariant::CheckpointWithoutSync, Node, 20),
+    case("journal-recycled-early", BrokenVariant::JournalRecycledEarly, Node, 60),
+    case("metadata-without-sync", BrokenVariant::MetadataWithoutSync, Node, 20),
+    case("no-duplicate-check", BrokenVariant::NoDuplicateCheck, Node, 20),
+    case("producer-state-lost", BrokenVariant::ProducerStateLost, Node, 60),
+    case("producer-ids-reused", BrokenVariant::ProducerIdsReused, Node, 40),
+    case("read-past-high-watermark", BrokenVariant::ReadPastHighWatermark, Node, 20),
+    case("no-generation-check", BrokenVariant::NoGenerationCheck, Node, 20),
+    case("no-leader-epoch-check", BrokenVariant::NoLeaderEpochCheck, Node, 20),
+    case("follower-reports-before-sync", BrokenVariant::FollowerReportsBeforeSync, Cluster, 20),
+    case("high-watermark-ignores-replica", BrokenVariant::HighWatermarkIgnoresReplica, Cluster, 20),
+    case("isr-expands-early", BrokenVariant::IsrExpandsEarly, Cluster, 20),
+    case("no-truncation", BrokenVariant::NoTruncation, Cluster, 40),
+    case("leader-outside-isr", BrokenVariant::LeaderOutsideIsr, Cluster, 80),
+    case("leader-epoch-not-raised", BrokenVariant::LeaderEpochNotRaised, Cluster, 20),
+    case("ack-after-leadership-lost", BrokenVariant::AckAfterLeadershipLost, Cluster, 40),
+    case("commit-before-replication", BrokenVariant::CommitBeforeReplication, Cluster, 80),
+    case("compaction-drops-last-value", BrokenVariant::CompactionDropsLastValue, Cluster, 20),
+];
+
+const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {
+    Case {
+        name,
+        variant,
+        scenario,
+        seeds,
+    }
+}
+
+impl Case {
+    /// The case with this name; the error lists all names.
+    pub fn named(name: &str) -> Result<&'static Self, String> {
+        CASES.iter().find(|case| case.name == name).ok_or_else(|| {
+            let names: Vec<_> = CASES.iter().map(|case| case.name).collect();
+            format!("{name:?} is not a variant: {}", names.join(", "))
+        })
+    }
+}
+
+/// The first seed that shows a variant.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// The seed.
+    pub seed: u64,
+    /// What it shows.
+    pub violation: String,
+}
+
+/// Searches for variants, and runs each seed of the unbroken node at most once.
+#[derive(Debug, Default)]
+pub struct Search {
+    clean: BTreeSet<(Scenario, u64)>,
+}
+
+impl Search {
+    /// Runs the case's seeds up to the first finding. The error says why there is none.
+    pub fn find(&mut self, case: &Case) -> Result<Finding, String> {
+        let scenario = case.scenario.name();
+        for seed in 1..=case.seeds {
+            let run = || case.scenario.run(seed, None, Level::INFO);
+            let Some(violation) = evidence(&case.variant.run(run)) else {
+                continue;
+            };
+            if !self.clean.contains(&(case.scenario, seed))
+                && let Some(own) = run().violations.first()
+            {
+                return Err(format!(
+                    "{scenario} seed {seed} fails without the variant: {own}"
+                ));
+            }
+            self.clean.insert((case.scenario, seed));
+            return Ok(Finding { seed, violation });
+        }
+        Err(format!(
+            "{scenario} seeds 1 to {} do not show it",
+            case.seeds
+        ))
+    }
+}
+
+fn evidence(report: &Report) -> Option<String> {
+    let is_hang = |anomaly: &Anomaly| matches!(anomaly, Anomaly::StalledGroup { .. });
+    let anomaly = report.anomalies.iter().find(|anomaly| !is_hang(anomaly));
+    let anomaly = anomaly.map(ToString::to_string);
+    let mut violations = report.violations.iter();
+    anomaly.or_else(|| violations.find(|text| names_invariant(text)).cloned())
+}
+
+/// Whether a violation or a failed assertion begins with an invariant's number, such as `I6:`.
+fn names_invariant(violation: &str) -> bool {
+    let text = violation.strip_prefix("a panic: ").unwrap_or(violation);
+    let numbered = text.strip_prefix('I').and_then(|text| text.split_once(':'));
+    numbered.is_some_and(|(number, _)| number.parse::<u8>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_numbered_invariant_counts_besides_the_checker() {
+        assert!(names_invariant("I6: t-0 is committed up to 7"));
+        assert!(names_invariant("a panic: I12: appends wait on a replica"));
+        assert!(!names_invariant("a panic: Invalid state: closed"));
+        assert!(!names_invariant("the clients do not end"));
+    }
+
+    #[test]
+    fn the_page_of_invariants_has_a_row_for_each_case() {
+        let page = include_str!("../../../docs/invariants.md");
+        for case in CASES {
+            let (name, scenario, seeds) = (case.name, case.scenario.name(), case.seeds);
+            let start = format!("| `{name}` | {scenario} | {seeds} |");
+            assert!(page.contains(&start), "no row begins with {start}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Deliberately broken variants of the node, which show that the simulation can fail.
+//!
+//! A variant is one `is_active` condition in the real code path. Without the `sim` feature that
+//! condition is the constant `false`, and nothing exists that could activate it. With the feature
+//! the choice is per thread, as a simulation runs in one thread.
+//! Absent: the seeds that must find each variant (`variants.rs` of `chronik-sim`).
+
+/// One deliberate bug.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BrokenVariant {
+    /// The leader counts an append as durable before the journal's sync.
+    AckBeforeSync,
+    /// A checkpoint syncs no files.
+    CheckpointWithoutSync,
+    /// Journal files are recycled before the checkpoint that covers them.
+    JournalRecycledEarly,
+    /// The metadata log is written without a sync.
+    MetadataWithoutSync,
+    /// The sequence numbers of idempotent producers are not checked.
+    NoDuplicateCheck,
+    /// Recovery forgets the state of producers.
+    ProducerStateLost,
+    /// The controller hands out the same block of producer ids again.
+    ProducerIdsReused,
+    /// Consumers read up to the log end offset.
+    ReadPastHighWatermark,
+    /// An offset commit is accepted from any generation.
+    NoGenerationCheck,
+    /// The leader serves requests of any leader epoch.
+    NoLeaderEpochCheck,
+    /// A follower reports its log end offset as synced.
+    FollowerReportsBeforeSync,
+    /// The high watermark ignores one in-sync follower.
+    HighWatermarkIgnoresReplica,
+    /// A follower joins the ISR with its first fetch.
+    IsrExpandsEarly,
+    /// A follower whose log diverges is not told to truncate it.
+    NoTruncation,
+    /// An election treats every live replica as in sync.
+    LeaderOutsideIsr,
+    /// A new leader keeps the leader epoch of the previous one.
+    LeaderEpochNotRaised,
+    /// A deposed leader acknowledges the appends that still wait.
+    AckAfterLeadershipLost,
+    /// An offset commit is acknowledged before it is replicated.
+    CommitBeforeReplication,
+    /// Compaction drops the last record of a key too.
+    CompactionDropsLastValue,
+}
+
+#[cfg(not(feature = "sim"))]
+impl BrokenVariant {
+    /// Always false outside the simulation.
+    #[inline(always)]
+    #[must_use]
+    pub const fn is_active(self) -> bool {
+        false
+    }
+}
+
+#[cfg(feature = "sim")]
+thread_local! {
+    static ACTIVE: std::cell::Cell<Option<BrokenVariant>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(feature = "sim")]
+impl BrokenVariant {
+    /// Whether this thread runs inside [`Self::run`] of this variant.
+    #[must_use]
+    pub fn is_active(self) -> bool {
+        ACTIVE.get() == Some(self)
+    }
+
+    /// Calls `simulation` with this variant active in the current thread.
+    pub fn run<T>(self, simulation: impl FnOnce() -> T) -> T {
+        struct Restore(Option<BrokenVariant>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                ACTIVE.set(self.0);
+            }
+        }
+        let _restore = Restore(ACTIVE.replace(Some(self)));
+        simulation()
+    }
+}
