@@ -29,6 +29,15 @@ const SETTINGS: [(&str, &str); 5] = [
     ("num.partitions", "4"),
 ];
 
+/// A single node has an authorizer, for the tests of ACL tools; the clients are its super user.
+const AUTHORIZER: [(&str, &str); 2] = [
+    (
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ),
+    ("super.users", "User:ANONYMOUS"),
+];
+
 const NODES: u16 = 3;
 const READY_MAX: Duration = Duration::from_secs(30);
 const HEALTHY_MAX: Duration = Duration::from_secs(30);
@@ -102,6 +111,8 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
             set.push("producer.id.expiration.check.interval.ms=500".to_owned());
             if *nodes > 1 {
                 set.push(format!("default.replication.factor={nodes}"));
+            } else {
+                set.extend(AUTHORIZER.map(|(name, value)| format!("{name}={value}")));
             }
             let kafka = kafka::Running::start_for_clients(*nodes, set)?;
             let data = (*nodes == 1).then(|| kafka.data_dir());
@@ -130,6 +141,9 @@ fn scratch(kind: &str, log: &Path) -> PathBuf {
 fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
     let mut launcher = Launcher::new(binary(), data);
     configure(&mut launcher, log, "node");
+    for (name, value) in AUTHORIZER {
+        launcher.setting(name, value);
+    }
     let node = launcher.setting("node.id", "0").start()?;
     node.check_ready()?;
     let driven = drive(&node.kafka, Some(data), options, log);

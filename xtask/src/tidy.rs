@@ -4,6 +4,7 @@
 //! each can be tested on a few lines of text. Rules about code look at it without its comments and
 //! strings: prose may name what code must not use.
 
+mod admission;
 mod code;
 mod events;
 mod layers;
@@ -67,6 +68,7 @@ fn check_files(files: &[SourceFile]) -> Report {
     let mut findings = rules::check(files);
     findings.extend(layers::check(files));
     findings.extend(modules::check(files));
+    findings.extend(admission::check(files));
     findings.extend(events::check(files));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));
     Report {

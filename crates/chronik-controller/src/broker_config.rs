@@ -126,13 +126,11 @@ fn row_of(name: &str) -> Option<(&'static BrokerConfig, bool)> {
 /// What Kafka's pluggable parts read themselves, which its own table does not have: a name, or the
 /// beginning of names where it ends in a dot; and the word of the reason why it has no effect.
 const OF_PLUGGABLE_PARTS: &[(&str, &str)] = &[
-    ("allow.everyone.if.no.acl.found", "authorization"),
     ("config.providers.", "plugins"),
     ("metrics.context.", "metrics"),
     ("metrics.jmx.", "metrics"),
     ("rlmm.config.", "tiering"),
     ("rsm.config.", "tiering"),
-    ("super.users", "authorization"),
 ];
 
 /// Whether a configuration does something here, also one of a listener or of a pluggable part;
@@ -165,6 +163,9 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     Some(row.effect).filter(|effect| is_security || matches!(effect, Effect::None(_)))
 }
 
+/// Read at start only. Kafka stores a dynamic value and ignores it; here it is refused.
+const OF_THE_AUTHORIZER: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
+
 /// Judges the dynamic configurations of one broker, or of all of them, as a broker of Kafka does.
 /// A name that is in no table is legal: a plug-in's.
 pub fn validate_broker<'a>(
@@ -178,7 +179,9 @@ pub fn validate_broker<'a>(
             .filter(|name| row_of(name).is_some_and(|(row, prefixed)| wrong(row.mode, prefixed)))
             .collect()
     };
-    let fixed = having(|mode, _| mode == UpdateMode::ReadOnly);
+    let mut fixed = having(|mode, _| mode == UpdateMode::ReadOnly);
+    let names = configs.clone().map(|(name, _)| name);
+    fixed.extend(names.filter(|name| OF_THE_AUTHORIZER.contains(name)));
     if !fixed.is_empty() {
         return invalid(format!(
             "Cannot update these configs dynamically: [{}]",
@@ -289,11 +292,7 @@ mod tests {
             };
             assert_eq!(broker_effect(&name), effect, "{name}");
         }
-        assert_eq!(broker_effect("super.users.x"), None);
-        assert_eq!(
-            broker_effect("super.users"),
-            broker_effect("authorizer.class.name")
-        );
+        assert_eq!(broker_effect("metrics.jmx"), None);
     }
 
     #[test]

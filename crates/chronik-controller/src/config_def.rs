@@ -222,10 +222,6 @@ pub enum Effect {
 const REASONS: &[(&str, &str)] = &[
     ("acls", "ACLs and delegation tokens are not supported yet"),
     (
-        "authorization",
-        "authorization is not supported yet, so any client that can connect has full access",
-    ),
-    (
         "certificates",
         "a changed key store is reloaded whatever names its certificate has",
     ),

@@ -5,6 +5,7 @@
 //! messages (`ReplicationControlManager`, `ConfigurationControlManager`, `ClusterControlManager`).
 //! Absent: heartbeats and sessions, which are the leader's own table, and when to write records.
 
+pub(crate) mod acls;
 mod brokers;
 mod capacity;
 mod configs;
@@ -157,6 +158,12 @@ impl Controller {
             }
             ControllerRequest::RemoveBroker { node } => {
                 ControllerResponse::RemoveBroker(brokers::remove(image, &self.voters, *node, out))
+            }
+            ControllerRequest::CreateAcls(wanted) => {
+                ControllerResponse::CreateAcls(acls::create(image, wanted, out))
+            }
+            ControllerRequest::DeleteAcls(filters) => {
+                ControllerResponse::DeleteAcls(acls::delete(image, filters, out))
             }
             ControllerRequest::CreateTopics(request) => {
                 ControllerResponse::CreateTopics(topics::create(self, image, request, random, out))

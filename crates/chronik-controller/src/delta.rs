@@ -12,7 +12,7 @@ use crate::record::ConfigResource;
 /// The names of what changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
-    /// Whether the cluster was created, or a feature level, the producer ids, a node's intent or a
+    /// Whether the cluster was created, or a feature level, an ACL, the producer ids, a node's intent or a
     /// planned move changed.
     pub cluster: bool,
     /// Brokers that registered, changed or are gone.
@@ -75,6 +75,7 @@ impl MetadataDelta {
                 || before.recoveries != after.recoveries
                 || before.features() != after.features()
                 || before.next_producer_id() != after.next_producer_id()
+                || before.acls != after.acls
                 || before.intents != after.intents
                 || before.moves != after.moves,
             ..Self::default()

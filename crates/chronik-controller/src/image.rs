@@ -18,6 +18,7 @@ use imbl::{OrdMap, Vector};
 
 pub use apply::ApplyOutcome;
 
+use crate::acl::Acls;
 use crate::durability::{effective_min_isr, topic_durability};
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
@@ -37,6 +38,8 @@ pub struct MetadataImage {
     /// Collision keys of the names that have a `.` or `_`.
     pub(crate) collisions: OrdMap<String, TopicName>,
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
+    /// A change replaces the `Arc` of any image that is still held.
+    pub(crate) acls: Arc<Acls>,
     pub(crate) next_producer_id: ProducerId,
     /// A node with the default intent has no entry.
     pub(crate) intents: OrdMap<NodeId, NodeIntent>,
@@ -245,6 +248,12 @@ impl MetadataImage {
         has_collision_characters(name)
             .then(|| self.collisions.get(&name.collision_key()))?
             .filter(|existing| *existing != name)
+    }
+
+    /// The ACLs. Two images share them, by [`Arc::ptr_eq`], only if none changed in between.
+    #[must_use]
+    pub const fn acls(&self) -> &Arc<Acls> {
+        &self.acls
     }
 
     /// One explicitly set configuration.

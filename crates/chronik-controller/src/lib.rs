@@ -7,6 +7,7 @@
 //! another state out of it (I15).
 //! Absent on purpose: no runtime, no files, no clock, no entropy. Randomness is handed in.
 
+pub mod acl;
 mod batch;
 pub mod broker_config;
 pub mod codec;
@@ -33,6 +34,7 @@ pub mod topic_config;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;
+pub use controller::acls::check_acl_level;
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
@@ -51,6 +53,7 @@ pub use record::{
     BrokerRegistered, ConfigResource, Listener, MetadataRecord, PartitionRegistration,
     Reassignment, SupportedFeature,
 };
+pub use request::requester::Requester;
 pub use request::{
     AlterConfigOp, AlterPartition, AlterPartitionItem, AlterPartitionReassignments,
     ConfigAlteration, ControllerRequest, CreatableTopic, CreateCluster, CreatePartitions,

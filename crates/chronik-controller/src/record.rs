@@ -18,6 +18,7 @@ use chronik_types::{
     PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 
+use crate::acl::Acl;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
@@ -102,6 +103,13 @@ pub enum MetadataRecord {
         name: String,
         /// The value; `None` when it was removed.
         value: Option<String>,
+    },
+    /// An ACL was created or deleted. From level 3 of `chronik.version`.
+    AclChanged {
+        /// The ACL.
+        acl: Acl,
+        /// Whether it exists from now on.
+        exists: bool,
     },
     /// Producer ids below this one are taken.
     ProducerIdsAllocated {
@@ -253,6 +261,7 @@ mod kind {
     pub(super) const NODE_INTENT_CHANGED: u8 = 13;
     pub(super) const MOVE_PLANNED: u8 = 14;
     pub(super) const QUORUM_RECOVERED: u8 = 20;
+    pub(super) const ACL_CHANGED: u8 = 30;
 }
 
 /// The newest version of a kind that is read.
@@ -268,6 +277,7 @@ impl MetadataRecord {
     pub(crate) fn level(&self) -> ChronikVersion {
         match self.kind() {
             ..=kind::BROKER_DISK_CHANGED => ChronikVersion::Initial,
+            kind::ACL_CHANGED.. => ChronikVersion::Security,
             _ => ChronikVersion::Operations,
         }
     }
@@ -286,6 +296,7 @@ impl MetadataRecord {
             Self::PartitionCreated { .. } => kind::PARTITION_CREATED,
             Self::PartitionChanged { .. } => kind::PARTITION_CHANGED,
             Self::ConfigChanged { .. } => kind::CONFIG_CHANGED,
+            Self::AclChanged { .. } => kind::ACL_CHANGED,
             Self::ProducerIdsAllocated { .. } => kind::PRODUCER_IDS_ALLOCATED,
             Self::NodeIntentChanged { .. } => kind::NODE_INTENT_CHANGED,
             Self::MovePlanned { .. } => kind::MOVE_PLANNED,
@@ -378,6 +389,10 @@ impl MetadataRecord {
                 w.str(name);
                 w.option(value.as_deref(), Writer::str);
             }
+            Self::AclChanged { acl, exists } => {
+                acl.write(w);
+                w.bool(*exists);
+            }
             Self::ProducerIdsAllocated { next } => w.i64(next.get()),
             Self::NodeIntentChanged { node, intent } => {
                 w.node(*node);
@@ -457,6 +472,10 @@ impl MetadataRecord {
                 name: r.str()?,
                 value: r.option(Reader::str)?,
             },
+            kind::ACL_CHANGED => Self::AclChanged {
+                acl: Acl::read(r)?,
+                exists: r.bool()?,
+            },
             kind::PRODUCER_IDS_ALLOCATED => Self::ProducerIdsAllocated {
                 next: ProducerId::new(r.i64()?),
             },
@@ -495,6 +514,7 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::PARTITION_CREATED => "PartitionCreated",
         kind::PARTITION_CHANGED => "PartitionChanged",
         kind::CONFIG_CHANGED => "ConfigChanged",
+        kind::ACL_CHANGED => "AclChanged",
         kind::PRODUCER_IDS_ALLOCATED => "ProducerIdsAllocated",
         kind::NODE_INTENT_CHANGED => "NodeIntentChanged",
         kind::MOVE_PLANNED => "MovePlanned",

@@ -4,6 +4,7 @@
 //! with Kafka's own error: partition counts and replication factors stay integers, -1 for default.
 
 mod kind;
+pub(crate) mod requester;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use chronik_types::{
     PartitionId, TopicId, Uuid,
 };
 
+use crate::acl::{Acl, AclFilter};
 use crate::operation::Operate;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
 
@@ -32,6 +34,10 @@ pub enum ControllerRequest {
         /// The broker.
         node: NodeId,
     },
+    /// Kafka's CreateAcls. From level 3 of `chronik.version`.
+    CreateAcls(Vec<Acl>),
+    /// Kafka's DeleteAcls. From level 3 of `chronik.version`.
+    DeleteAcls(Vec<AclFilter>),
     /// Kafka's CreateTopics.
     CreateTopics(CreateTopics),
     /// Kafka's DeleteTopics.
@@ -86,6 +92,8 @@ impl ControllerRequest {
             Self::AlterPartition(_) => 1,
             Self::RegisterBroker(_) => 2,
             Self::RemoveBroker { .. }
+            | Self::CreateAcls(_)
+            | Self::DeleteAcls(_)
             | Self::CreateTopics(_)
             | Self::DeleteTopics(_)
             | Self::CreatePartitions(_)
@@ -113,6 +121,8 @@ impl ControllerRequest {
             Self::RegisterBroker(_) => RequestKind::RegisterBroker,
             Self::UpdateBrokerStatus(_) => RequestKind::UpdateBrokerStatus,
             Self::RemoveBroker { .. } => RequestKind::RemoveBroker,
+            Self::CreateAcls(_) => RequestKind::CreateAcls,
+            Self::DeleteAcls(_) => RequestKind::DeleteAcls,
             Self::CreateTopics(_) => RequestKind::CreateTopics,
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,

@@ -9,6 +9,7 @@ use chronik_types::{
     BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, TopicId, TopicName,
 };
 
+use crate::acl::Acl;
 use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::request::TopicRef;
@@ -113,6 +114,10 @@ pub enum ControllerResponse {
     UpdateBrokerStatus(ItemResult<()>),
     /// The broker is gone.
     RemoveBroker(ItemResult<()>),
+    /// Per ACL.
+    CreateAcls(ItemResult<Vec<ItemResult<()>>>),
+    /// Per filter, the ACLs that it matched.
+    DeleteAcls(ItemResult<Vec<Vec<Acl>>>),
     /// Per topic.
     CreateTopics(Vec<(String, ItemResult<CreatedTopic>)>),
     /// Per topic.

@@ -6,8 +6,8 @@
 //! ```
 //! Version 1 has partitions of their version 1, version 2 says besides whose disks are full, and
 //! version 3 has partitions of their version 2: it is written while one of them needs that. Version 4 is
-//! version 3 followed by the records that restore the state of `chronik.version` level 2; it is written
-//! only if there is such state.
+//! version 3 followed by the records that restore the state of `chronik.version` level 2 and above; it is
+//! written only if there is such state.
 //! Absent: a checksum, which belongs to the snapshot's file and message.
 
 use std::sync::Arc;
@@ -35,6 +35,8 @@ impl MetadataImage {
         let mut records = self.intent_records();
         let recoveries = self.recoveries().cloned();
         records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
+        let acls = self.acls.iter().cloned();
+        records.extend(acls.map(|acl| MetadataRecord::AclChanged { acl, exists: true }));
         let version = match records.is_empty() {
             true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
             false => 4,

@@ -1,13 +1,18 @@
 //! The Kafka APIs. One file per API; [`TABLE`] is the only list, and [`admit`] the only way in.
 //!
+//! ```text
+//! header ─► authentication state ─► principal ─► ACLs loaded ─► decode ─► cluster-wide check ─► handler
+//!                                                                         ─► accounting ─► response
+//! ```
 //! The advertised versions come from the handlers themselves, so nothing can be advertised that
 //! does not exist. Absent: the APIs between nodes, which have their own listener (`listener::peer`).
 
+mod access;
+mod admin_changes;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
-mod authorized_operations;
 mod config_changes;
 mod config_resource;
 mod create_partitions;
@@ -36,6 +41,7 @@ mod operate_cluster;
 mod produce;
 mod raft_voters;
 mod recover_quorum;
+mod security;
 mod unregister_broker;
 mod update_features;
 
@@ -54,6 +60,7 @@ use chronik_protocol::{
 };
 use chronik_types::{Instant, Principal, SecurityProtocol};
 
+use self::access::{Access, Needs};
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
@@ -80,6 +87,9 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<delete_records::DeleteRecords>(),
     Api::of::<init_producer_id::InitProducerId>(),
     Api::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
+    Api::of::<security::describe_acls::DescribeAcls>(),
+    Api::of::<security::create_acls::CreateAcls>(),
+    Api::of::<security::delete_acls::DeleteAcls>(),
     Api::of::<describe_configs::DescribeConfigs>(),
     Api::of::<alter_configs::AlterConfigs>(),
     Api::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
@@ -111,6 +121,7 @@ pub(crate) struct Api {
     min: i16,
     max: i16,
     is_pipelined: bool,
+    needs: Needs,
     call: fn(Context, RequestFrame, Limits) -> BoxFuture<'static, Result<PendingAnswer, Refused>>,
 }
 
@@ -123,6 +134,8 @@ pub(crate) trait Handler: 'static {
     type Request: Request<Response: Send> + Send;
     /// The versions served, which are the ones advertised.
     const VERSIONS: RangeInclusive<i16>;
+    /// What the client needs from the ACLs.
+    const ACCESS: Access<Self::Request>;
     /// Whether a request may start while earlier responses on its connection are still pending.
     const IS_PIPELINED: bool = false;
 
@@ -191,6 +204,10 @@ pub(crate) struct ConnectionInfo {
 pub(crate) struct Context {
     pub(crate) node: Arc<Broker>,
     pub(crate) connection: Arc<ConnectionInfo>,
+    /// The connection's principal when the request was admitted.
+    pub(crate) principal: Principal,
+    pub(crate) api_key: ApiKey,
+    needs: Needs,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     /// The `client.id` in the request header.
@@ -240,7 +257,7 @@ pub(crate) enum Refused {
     Body { api_key: ApiKey, error: DecodeError },
     /// The response cannot be encoded in the request's version, which is a bug.
     Unencodable { api_key: ApiKey, error: EncodeError },
-    /// This node has no metadata yet; the client should try another broker.
+    /// This node has no metadata or no current ACLs yet; the client should try another broker.
     NoCluster,
     /// A Produce with acks=0 failed. Closing the connection makes the client refresh its metadata.
     FailedWithoutResponse,
@@ -278,6 +295,7 @@ impl Api {
             min: *H::VERSIONS.start(),
             max: *H::VERSIONS.end(),
             is_pipelined: H::IS_PIPELINED,
+            needs: H::ACCESS.needs,
             call: call::<H>,
         }
     }
@@ -318,12 +336,26 @@ pub(crate) async fn admit(
         }
         _ => return Err(Refused::Unsupported { api_key, version }),
     };
+    // Authentication state: TLS and SASL have set the principal.
+    let principal = connection.principal.lock().clone();
     if api_key == ApiKey::Metadata && !node.knows_its_cluster().await {
         return Err(Refused::NoCluster);
+    }
+    if !api.needs.is_open && !node.is_unrestricted(&principal) {
+        if !node.wait_for_acls(&principal).await {
+            return Err(Refused::NoCluster);
+        }
+        if api.needs.is_administrative() {
+            // A right that was revoked through another node must not change anything here.
+            node.wait_for_read_barrier().await;
+        }
     }
     let context = Context {
         node,
         connection,
+        principal,
+        api_key,
+        needs: api.needs,
         version,
         correlation_id: header.correlation_id,
         client_id: header.client_id.clone(),
@@ -358,7 +390,11 @@ fn call<H: Handler>(
         if !H::IS_PIPELINED {
             context.memory.shrink_to(context.body_bytes + charged);
         }
-        Ok(match H::handle(context, request).await {
+        let handled = match H::ACCESS.deny(&context, &request) {
+            Some(denial) => denial.into(),
+            None => H::handle(context, request).await,
+        };
+        Ok(match handled {
             Handled::Now(completed) => ready(responder.respond(completed)),
             Handled::Later(completed) => Box::pin(async { responder.respond(completed.await) }),
         })
@@ -379,7 +415,8 @@ struct Responder {
 }
 
 impl Responder {
-    /// Encodes the response, records the request's metrics and releases its memory.
+    /// Accounts for the request, encodes the response and releases the request's memory. Every
+    /// response passes here, also a denial.
     fn respond<R: Response>(self, completed: Completed<R>) -> Result<Answer, Refused> {
         let has_error = self.node.metrics.errors(&completed.response);
         let answer = if completed.is_sent {

@@ -2,6 +2,7 @@
 //!
 //! Constructed once, in `node.rs`; nothing in it is filled in later.
 
+mod authorization;
 pub(crate) mod fetch_session;
 pub(crate) mod node_reports;
 mod operations;
@@ -14,10 +15,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, CreateTopics, MetadataImage, TopicImage,
+    ApiError, ControllerRequest, ControllerResponse, CreateTopics, ItemResult, MetadataImage,
+    Requester, TopicImage,
 };
 use chronik_io::Env;
-use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, TopicId};
+use chronik_types::{
+    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, TopicId,
+};
 use tokio::sync::watch;
 
 use crate::broker::fetch_session::FetchSessions;
@@ -36,6 +40,7 @@ use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
+use crate::security::audit::Audit;
 use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
@@ -58,6 +63,7 @@ pub(crate) struct Broker {
     pub(crate) health: Health,
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) metrics: Metrics,
+    pub(crate) audit: Audit,
     pub(crate) request_budget: RequestBudget,
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,
@@ -214,6 +220,19 @@ impl Broker {
         }
     }
 
+    /// Checks a feature level before a request is submitted that an older controller could not decode.
+    pub(crate) async fn wait_for_level(
+        self: &Arc<Self>,
+        check: fn(&MetadataImage) -> ItemResult<()>,
+    ) -> ItemResult<()> {
+        if check(&self.image()).is_err() {
+            // The node may be starting, or the level was finalised through another node a moment ago.
+            self.knows_its_cluster().await;
+            self.wait_for_read_barrier().await;
+        }
+        check(&self.image())
+    }
+
     /// Submits a change of metadata and waits until it is in place here, so that the client
     /// reads its own write.
     pub(crate) async fn submit(
@@ -221,11 +240,23 @@ impl Broker {
         request: ControllerRequest,
         timeout_ms: i32,
     ) -> Result<ControllerResponse, ApiError> {
+        self.submit_for(None, request, timeout_ms).await
+    }
+
+    /// As [`Self::submit`], on a client's behalf. Handlers use `Context::submit`.
+    pub(crate) async fn submit_for(
+        &self,
+        requester: Option<Requester>,
+        request: ControllerRequest,
+        timeout_ms: i32,
+    ) -> Result<ControllerResponse, ApiError> {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let done = async {
             // A client that is early waits for the start rather than for its own next attempt.
             self.health.reached(Stage::Ready).await;
-            let (index, response) = self.controller.submit(request).await?;
+            // An older controller could not decode the envelope.
+            let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
+            let (index, response) = self.controller.submit_for(requester, request).await?;
             self.published(index).await;
             Ok(response)
         };
@@ -241,7 +272,12 @@ impl Broker {
 
     /// Creates topics that a client named and that are not there. It sees of a failure only that a topic
     /// is still not there: the log says why.
-    pub(crate) async fn auto_create(&self, names: &[&str]) {
+    /// Returns the topics that it created.
+    pub(crate) async fn auto_create(
+        &self,
+        requester: Option<Requester>,
+        names: &[&str],
+    ) -> Vec<String> {
         const TIMEOUT_MS: i32 = 5_000;
         /// Of one request.
         const LINES_MAX: usize = 10;
@@ -250,14 +286,16 @@ impl Broker {
             topics: topics.collect(),
             validate_only: false,
         });
-        let results = match self.submit(request, TIMEOUT_MS).await {
+        let results = match self.submit_for(requester, request, TIMEOUT_MS).await {
             Ok(ControllerResponse::CreateTopics(results)) => results,
             Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => {
                 tracing::warn!(event = "auto_create_failed", %error, "automatic topic creation failed");
-                return;
+                return Vec::new();
             }
         };
+        let created = results.iter().filter(|(_, result)| result.is_ok());
+        let created = created.map(|(topic, _)| topic.clone()).collect();
         let refused = results.into_iter().filter_map(|(topic, result)| {
             // Another client may have been faster.
             let error = result.err()?;
@@ -269,6 +307,7 @@ impl Broker {
                 tracing::warn!(event = "auto_create_failed", %topic, %error, "automatic topic creation failed");
             }
         }
+        created
     }
 
     /// The brokers with their addresses of a listener, by id.

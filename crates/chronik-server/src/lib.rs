@@ -13,12 +13,14 @@ mod node;
 mod peer;
 mod replica;
 mod resources;
+mod security;
 pub mod settings;
 mod tasks;
 mod telemetry;
 #[cfg(test)]
 mod testing;
 
+pub use chronik_controller::acl;
 pub use net::bind::BindError;
 pub use node::inspector::{Inspector, Replica};
 pub use node::{Node, StartError};

@@ -55,6 +55,7 @@ use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
+use crate::security::audit::Audit;
 use crate::settings::features;
 use crate::settings::{Endpoint, NodeConfig, Voter};
 use crate::tasks::lifecycle;
@@ -213,6 +214,7 @@ impl Node {
             health,
             log_levels,
             metrics: Metrics::new(),
+            audit: Audit::new(env.clock.clone()),
             request_budget: budgets.requests,
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,
@@ -324,6 +326,7 @@ impl Node {
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
             tracing::warn!(event = "durability_kept", %asked, %durability, "ignoring chronik.durability: the cluster was formed with a different default durability");
         }
+        self.broker.warn_of_unenforced_acls();
         tracing::info!(event = "ready", kafka = listening.join(","), %durability, "ready");
     }
 
@@ -355,6 +358,7 @@ impl Node {
         self.broker.health.enter(Stage::Stopping);
         lifecycle::leave(&self.broker, &self.raft).await;
         self.tasks.shutdown().await;
+        self.broker.audit.flush();
         let replicas = &self.broker.replicas;
         replicas.stop_fetchers();
         replicas.replication().high_watermarks.write(replicas);
@@ -431,6 +435,8 @@ fn run_beside(broker: &Arc<Broker>, raft: &RaftNode, tasks: &mut Owners) {
     tasks.spawn("lost voters", watch);
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
+    let node = Arc::clone(broker);
+    tasks.spawn("audit", async move { node.audit.report_dropped().await });
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));

@@ -5,6 +5,7 @@
 //! Absent: reading the environment or files (the binary does), topic settings (the controller's
 //! `topic_config` has those).
 
+pub(crate) mod authorization;
 pub(crate) mod broker;
 mod cluster;
 mod endpoint;
@@ -374,6 +375,9 @@ const GENERAL: &[Setting] = &[
         Kind::Choice(&["text", "json"]),
         "Format of the server log on standard error: text or json.",
     ),
+    authorization::CLASS_NAME,
+    authorization::SUPER_USERS,
+    authorization::ALLOW_EVERYONE,
     plain(
         "chronik.cluster.secret",
         "",

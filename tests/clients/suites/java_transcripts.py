@@ -50,7 +50,7 @@ TOOLS = {
     "kafka-consumer-groups": "consumer.group.ConsumerGroupCommand", "kafka-get-offsets": "GetOffsetShell",
     "kafka-delete-records": "DeleteRecordsCommand", "kafka-log-dirs": "LogDirsCommand", "kafka-cluster": "ClusterTool",
     "kafka-broker-api-versions": "BrokerApiVersionsCommand", "kafka-client-metrics": "ClientMetricsCommand",
-    "kafka-metadata-quorum": "MetadataQuorumCommand",
+    "kafka-metadata-quorum": "MetadataQuorumCommand", "kafka-acls": "AclCommand",
     "kafka-console-producer": "ConsoleProducer", "kafka-console-consumer": "consumer.ConsoleConsumer",
     "kafka-producer-perf-test": "ProducerPerformance", "kafka-consumer-perf-test": "ConsumerPerformance",
     "kafka-e2e-latency": "EndToEndLatency", "kafka-streams-application-reset": "StreamsResetter",

@@ -13,6 +13,7 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("telemetry", 1, &[]),
     ("net", 2, &[]),
     ("peer", 2, &[]),
+    ("security", 2, &[]),
     ("metadata", 3, &["net"]),
     ("replica", 3, &["net"]),
     ("coordinator", 4, &["net", "peer", "metadata"]),

@@ -1,5 +1,6 @@
 //! Transcripts: requests in, what changed and what was answered out.
 
+mod acls;
 mod brokers;
 mod capacity;
 mod elections;

@@ -127,6 +127,13 @@ impl MetadataImage {
                 self.replay_config(resource, name, value.as_deref());
                 delta.configs.insert(resource.clone());
             }
+            MetadataRecord::AclChanged { acl, exists } => {
+                let acls = Arc::make_mut(&mut self.acls);
+                delta.cluster |= match exists {
+                    true => acls.insert(acl.clone()),
+                    false => acls.remove(acl),
+                };
+            }
             MetadataRecord::ProducerIdsAllocated { next } => {
                 self.next_producer_id = *next;
                 delta.cluster = true;

@@ -195,6 +195,8 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
                 },
             }
         ),
+        (crate::acl::tests::acl(), any::<bool>())
+            .prop_map(|(acl, exists)| MetadataRecord::AclChanged { acl, exists }),
         (topic_id(), any::<i32>(), prop::option::of(planned_move())).prop_map(
             |(topic, id, planned)| MetadataRecord::MovePlanned {
                 topic,

@@ -59,6 +59,9 @@ kinds! {
     AlterPartitionReassignments = 15;
     Operate = 16;
     AdvanceMoves = 17;
+    // 30 is the envelope of `requester.rs`.
+    CreateAcls = 31;
+    DeleteAcls = 32;
 }
 
 impl RequestKind {

@@ -20,6 +20,7 @@ use super::{
     FeatureUpdate, IncrementalAlterConfigs, PartitionReassignment, RegisterBroker, RequestKind,
     TopicRef, UpdateBrokerStatus, UpdateFeatures, UpgradeType, WantedReplicas, WantedStatus,
 };
+use crate::acl::{Acl, AclFilter};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::operation::Operate;
 use crate::record::{
@@ -37,6 +38,8 @@ impl ControllerRequest {
             Self::RegisterBroker(request) => request.write(&mut w),
             Self::UpdateBrokerStatus(request) => request.write(&mut w),
             Self::RemoveBroker { node } => w.node(*node),
+            Self::CreateAcls(acls) => w.list(acls.iter(), |w, acl| acl.write(w)),
+            Self::DeleteAcls(filters) => w.list(filters.iter(), |w, filter| filter.write(w)),
             Self::CreateTopics(request) => {
                 w.list(request.topics.iter(), |w, topic| topic.write(w));
                 w.bool(request.validate_only);
@@ -90,6 +93,8 @@ impl ControllerRequest {
                 Self::UpdateBrokerStatus(UpdateBrokerStatus::read(r)?)
             }
             RequestKind::RemoveBroker => Self::RemoveBroker { node: r.node()? },
+            RequestKind::CreateAcls => Self::CreateAcls(r.list(Acl::read)?),
+            RequestKind::DeleteAcls => Self::DeleteAcls(r.list(AclFilter::read)?),
             RequestKind::CreateTopics => Self::CreateTopics(CreateTopics {
                 topics: r.list(CreatableTopic::read)?,
                 validate_only: r.bool()?,

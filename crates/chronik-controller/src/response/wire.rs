@@ -17,6 +17,7 @@ use super::{
     AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
     DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
 };
+use crate::acl::Acl;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration, read_topic_name};
@@ -29,6 +30,8 @@ impl ControllerResponse {
             Self::RegisterBroker(_) => RequestKind::RegisterBroker,
             Self::UpdateBrokerStatus(_) => RequestKind::UpdateBrokerStatus,
             Self::RemoveBroker(_) => RequestKind::RemoveBroker,
+            Self::CreateAcls(_) => RequestKind::CreateAcls,
+            Self::DeleteAcls(_) => RequestKind::DeleteAcls,
             Self::CreateTopics(_) => RequestKind::CreateTopics,
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,
@@ -63,6 +66,14 @@ impl ControllerResponse {
             Self::RegisterBroker(result) => {
                 write_result(w, result, |w, broker_epoch| w.u64(broker_epoch.get()));
             }
+            Self::CreateAcls(result) => write_result(w, result, |w, results| {
+                w.list(results.iter(), |w, one| write_result(w, one, write_nothing));
+            }),
+            Self::DeleteAcls(result) => write_result(w, result, |w, matches| {
+                w.list(matches.iter(), |w, acls| {
+                    w.list(acls.iter(), |w, acl| acl.write(w))
+                });
+            }),
             Self::CreateTopics(topics) => w.list(topics.iter(), |w, (name, result)| {
                 w.str(name);
                 write_result(w, result, |w, topic| topic.write(w));
@@ -115,6 +126,12 @@ impl ControllerResponse {
                 Self::UpdateBrokerStatus(read_result(r, read_nothing)?)
             }
             RequestKind::RemoveBroker => Self::RemoveBroker(read_result(r, read_nothing)?),
+            RequestKind::CreateAcls => Self::CreateAcls(read_result(r, |r| {
+                r.list(|r| read_result(r, read_nothing))
+            })?),
+            RequestKind::DeleteAcls => {
+                Self::DeleteAcls(read_result(r, |r| r.list(|r| r.list(Acl::read)))?)
+            }
             RequestKind::CreateTopics => {
                 Self::CreateTopics(r.list(|r| Ok((r.str()?, read_result(r, CreatedTopic::read)?)))?)
             }

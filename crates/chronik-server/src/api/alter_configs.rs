@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{AlterConfigOp, ApiError, ConfigAlteration};
 use chronik_protocol::generated::alter_configs_request::{
     AlterConfigsRequest, AlterConfigsResource,
@@ -14,14 +15,15 @@ use chronik_protocol::generated::alter_configs_response::{
 };
 
 use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
-use super::config_resource::{Resource, invalid, resource};
-use super::{Context, Handled, Handler, message};
+use super::config_resource::{Resource, authorize, invalid, resource};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct AlterConfigs;
 
 impl Handler for AlterConfigs {
     type Request = AlterConfigsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<AlterConfigsRequest> = Access::topics(AclOperation::AlterConfigs);
 
     async fn handle(
         context: Context,
@@ -52,8 +54,10 @@ impl Handler for AlterConfigs {
 }
 
 fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, ApiError> {
+    let (kind, name) = (asked.resource_type, &asked.resource_name);
+    authorize(context, AclOperation::AlterConfigs, kind, name)?;
     let own = context.node.config.node_id;
-    match resource(asked.resource_type, &asked.resource_name, own)? {
+    match resource(kind, name, own)? {
         Resource::Stored(resource) => {
             let set = asked.configs.iter().map(|config| {
                 let value = config.value.as_ref().map(ToString::to_string);

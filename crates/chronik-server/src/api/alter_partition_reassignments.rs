@@ -6,8 +6,10 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ItemResult, PartitionReassignment,
+    PartitionResults,
 };
 use chronik_protocol::generated::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignableTopic,
@@ -17,13 +19,17 @@ use chronik_protocol::generated::alter_partition_reassignments_response::{
 };
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct AlterPartitionReassignments;
 
 impl Handler for AlterPartitionReassignments {
     type Request = AlterPartitionReassignmentsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<AlterPartitionReassignmentsRequest> =
+        Access::cluster(AclOperation::Alter, |_, request, error| {
+            response(request, Err(error))
+        });
 
     async fn handle(
         context: Context,
@@ -36,30 +42,36 @@ impl Handler for AlterPartitionReassignments {
                 may_change_factor,
             },
         );
-        let result = match context.node.submit(asked, request.timeout_ms).await {
+        let result = match context.submit(asked, request.timeout_ms).await {
             Ok(ControllerResponse::AlterPartitionReassignments(result)) => result,
             Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),
         };
-        let (error, responses) = match result {
-            Ok(results) => {
-                let responses = results.into_iter().map(respond);
-                (ApiError::bare(ErrorCode::None), responses.collect())
-            }
-            Err(error) => {
-                let responses = request.topics.iter().map(|topic| failed(topic, error.code));
-                let responses = responses.collect();
-                (error, responses)
-            }
-        };
-        AlterPartitionReassignmentsResponse {
-            allow_replication_factor_change: may_change_factor,
-            error_code: error.code.code(),
-            error_message: message(error.message),
-            responses,
-            ..AlterPartitionReassignmentsResponse::default()
+        response(&request, result).into()
+    }
+}
+
+fn response(
+    request: &AlterPartitionReassignmentsRequest,
+    result: ItemResult<PartitionResults>,
+) -> AlterPartitionReassignmentsResponse {
+    let (error, responses) = match result {
+        Ok(results) => {
+            let responses = results.into_iter().map(respond);
+            (ApiError::bare(ErrorCode::None), responses.collect())
         }
-        .into()
+        Err(error) => {
+            let responses = request.topics.iter().map(|topic| failed(topic, error.code));
+            let responses = responses.collect();
+            (error, responses)
+        }
+    };
+    AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change: request.allow_replication_factor_change,
+        error_code: error.code.code(),
+        error_message: message(error.message),
+        responses,
+        ..AlterPartitionReassignmentsResponse::default()
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::Str;
 use chronik_protocol::generated::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use chronik_protocol::generated::alter_replica_log_dirs_response::{
@@ -13,7 +14,7 @@ use chronik_protocol::generated::alter_replica_log_dirs_response::{
 };
 use chronik_types::{ErrorCode, PartitionId};
 
-use super::{Context, Handled, Handler};
+use super::{Access, Context, Handled, Handler};
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::PartitionError;
 
@@ -22,39 +23,53 @@ pub(super) struct AlterReplicaLogDirs;
 impl Handler for AlterReplicaLogDirs {
     type Request = AlterReplicaLogDirsRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=2;
+    const ACCESS: Access<AlterReplicaLogDirsRequest> =
+        Access::cluster(AclOperation::Alter, |_, request, error| {
+            respond(request, |_, _, _| error.code)
+        });
 
     async fn handle(
         context: Context,
         request: AlterReplicaLogDirsRequest,
     ) -> Handled<AlterReplicaLogDirsResponse> {
         let own = context.node.data_dir_text();
-        let mut results: BTreeMap<Str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
-        for dir in request.dirs {
-            let is_own = dir.path.as_str() == own;
-            for topic in dir.topics {
-                let partitions = topic.partitions.iter().map(|index| {
-                    let code = match is_own {
-                        true => find(&context, &topic.name, PartitionId::new(*index)),
-                        false => ErrorCode::LogDirNotFound,
-                    };
-                    AlterReplicaLogDirPartitionResult {
-                        partition_index: *index,
-                        error_code: code.code(),
-                    }
-                });
-                let partitions: Vec<_> = partitions.collect();
-                results.entry(topic.name).or_default().extend(partitions);
-            }
-        }
-        let topic = |(topic_name, partitions)| AlterReplicaLogDirTopicResult {
-            topic_name,
-            partitions,
+        let check = |path: &str, topic: &str, partition| match path == own {
+            true => find(&context, topic, partition),
+            false => ErrorCode::LogDirNotFound,
         };
-        AlterReplicaLogDirsResponse {
-            results: results.into_iter().map(topic).collect(),
-            ..AlterReplicaLogDirsResponse::default()
+        respond(&request, check).into()
+    }
+}
+
+/// `check` gives the error code of a directory, a topic and a partition.
+fn respond(
+    request: &AlterReplicaLogDirsRequest,
+    check: impl Fn(&str, &str, PartitionId) -> ErrorCode,
+) -> AlterReplicaLogDirsResponse {
+    let mut results: BTreeMap<Str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            let partitions = topic.partitions.iter().map(|index| {
+                let code = check(&dir.path, &topic.name, PartitionId::new(*index));
+                AlterReplicaLogDirPartitionResult {
+                    partition_index: *index,
+                    error_code: code.code(),
+                }
+            });
+            let partitions: Vec<_> = partitions.collect();
+            results
+                .entry(topic.name.clone())
+                .or_default()
+                .extend(partitions);
         }
-        .into()
+    }
+    let topic = |(topic_name, partitions)| AlterReplicaLogDirTopicResult {
+        topic_name,
+        partitions,
+    };
+    AlterReplicaLogDirsResponse {
+        results: results.into_iter().map(topic).collect(),
+        ..AlterReplicaLogDirsResponse::default()
     }
 }
 

@@ -15,7 +15,7 @@ use chronik_protocol::generated::api_versions_response::{
 use chronik_protocol::{ApiKey, Str};
 use chronik_types::ErrorCode;
 
-use super::{Answer, Context, Handled, Handler, Refused, TABLE};
+use super::{Access, Answer, Context, Handled, Handler, Refused, TABLE};
 use crate::settings::features::SUPPORTED;
 
 pub(super) struct ApiVersions;
@@ -23,6 +23,7 @@ pub(super) struct ApiVersions;
 impl Handler for ApiVersions {
     type Request = ApiVersionsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const ACCESS: Access<ApiVersionsRequest> = Access::OPEN;
 
     async fn handle(context: Context, request: ApiVersionsRequest) -> Handled<ApiVersionsResponse> {
         if context.version >= 3 {

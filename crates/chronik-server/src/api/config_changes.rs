@@ -14,7 +14,7 @@ use chronik_types::ErrorCode;
 
 use super::Context;
 use super::config_resource::invalid;
-use crate::telemetry::log_levels::LevelChange;
+use crate::telemetry::log_levels::{LevelChange, LogLevel};
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;
@@ -57,6 +57,11 @@ pub(super) async fn carry_out(
             .unwrap_or_else(|| Err(ApiError::bare(ErrorCode::UnknownServerError))),
         Ok(Change::Loggers(levels)) => {
             if !validate_only {
+                // Before the change, which may silence the audit log.
+                for (logger, level) in &levels {
+                    let level = level.map_or("its default", LogLevel::name);
+                    context.audit_change(&format!("set logger {logger} to {level}"), Ok(()));
+                }
                 context.node.log_levels.change(&levels);
             }
             Ok(())
@@ -78,7 +83,7 @@ async fn decide(
         resources,
         validate_only,
     });
-    match context.node.submit(request, TIMEOUT_MS).await {
+    match context.submit(request, TIMEOUT_MS).await {
         Ok(ControllerResponse::IncrementalAlterConfigs(results)) => results.into_iter().collect(),
         Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => asked

@@ -1,7 +1,11 @@
 //! What the types and names of resources in config requests mean.
 
+use chronik_controller::acl::{self, AclOperation};
 use chronik_controller::{ApiError, ConfigResource};
 use chronik_types::{ErrorCode, NodeId, TopicName};
+
+use super::Context;
+use super::access::denial_error;
 
 /// Kafka's resource types.
 pub(super) const TOPIC: i8 = 2;
@@ -21,6 +25,21 @@ pub(super) enum Resource {
 
 pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
+}
+
+/// Checks an operation on the topic or group of that name, or else on the cluster.
+pub(super) fn authorize(
+    context: &Context,
+    operation: AclOperation,
+    kind: i8,
+    name: &str,
+) -> Result<(), ApiError> {
+    let resource = match kind {
+        TOPIC => acl::Resource::topic(name),
+        GROUP => acl::Resource::group(name),
+        _ => acl::Resource::CLUSTER,
+    };
+    context.authorize(operation, resource).map_err(denial_error)
 }
 
 /// The resource to change that a type and a name mean on the node `own`, to which the request

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ControllerRequest, ControllerResponse, ItemResult};
 use chronik_protocol::generated::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -11,35 +12,33 @@ use chronik_protocol::generated::create_partitions_response::{
 };
 use chronik_types::NodeId;
 
-use super::create_topics::all_failed;
-use super::{Context, Handled, Handler, message};
+use super::create_topics::{all_failed, split_denied};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct CreatePartitions;
 
 impl Handler for CreatePartitions {
     type Request = CreatePartitionsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=3;
+    const ACCESS: Access<CreatePartitionsRequest> = Access::topics(AclOperation::Alter);
 
     async fn handle(
         context: Context,
         request: CreatePartitionsRequest,
     ) -> Handled<CreatePartitionsResponse> {
-        let names: Vec<String> = request.topics.iter().map(|t| t.name.to_string()).collect();
-        let submitted = context
-            .node
-            .submit(
+        let (allowed, mut results) = split_denied(&context, &request.topics, |topic| &topic.name);
+        if !allowed.is_empty() {
+            let create =
                 ControllerRequest::CreatePartitions(chronik_controller::CreatePartitions {
-                    topics: request.topics.iter().map(read).collect(),
+                    topics: allowed.iter().copied().map(read).collect(),
                     validate_only: request.validate_only,
-                }),
-                request.timeout_ms,
-            )
-            .await;
-        let results = match submitted {
-            Ok(ControllerResponse::CreatePartitions(results)) => results,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
-            Err(error) => all_failed(names, &error),
-        };
+                });
+            results.extend(match context.submit(create, request.timeout_ms).await {
+                Ok(ControllerResponse::CreatePartitions(results)) => results,
+                Ok(_) => unreachable!("the controller's response has the type of its request"),
+                Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
+            });
+        }
         CreatePartitionsResponse {
             results: results.into_iter().map(respond).collect(),
             ..CreatePartitionsResponse::default()

@@ -6,16 +6,19 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, CreatedTopic, ItemResult,
 };
+use chronik_protocol::Str;
 use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use chronik_protocol::generated::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
-use chronik_types::{NodeId, PartitionId, TopicName};
+use chronik_types::{ErrorCode, NodeId, PartitionId, TopicName};
 
-use super::{Context, Handled, Handler, message};
+use super::access::denial_error;
+use super::{Access, Context, Handled, Handler, message};
 use crate::settings::topic::effective;
 
 pub(super) struct CreateTopics;
@@ -23,27 +26,24 @@ pub(super) struct CreateTopics;
 impl Handler for CreateTopics {
     type Request = CreateTopicsRequest;
     const VERSIONS: RangeInclusive<i16> = 2..=7;
+    const ACCESS: Access<CreateTopicsRequest> = Access::topics(AclOperation::Create);
 
     async fn handle(
         context: Context,
         request: CreateTopicsRequest,
     ) -> Handled<CreateTopicsResponse> {
-        let names: Vec<String> = request.topics.iter().map(|t| t.name.to_string()).collect();
-        let submitted = context
-            .node
-            .submit(
-                ControllerRequest::CreateTopics(chronik_controller::CreateTopics {
-                    topics: request.topics.iter().map(read).collect(),
-                    validate_only: request.validate_only,
-                }),
-                request.timeout_ms,
-            )
-            .await;
-        let results = match submitted {
-            Ok(ControllerResponse::CreateTopics(results)) => results,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
-            Err(error) => all_failed(names, &error),
-        };
+        let (allowed, mut results) = split_denied(&context, &request.topics, |topic| &topic.name);
+        if !allowed.is_empty() {
+            let create = ControllerRequest::CreateTopics(chronik_controller::CreateTopics {
+                topics: allowed.iter().copied().map(read).collect(),
+                validate_only: request.validate_only,
+            });
+            results.extend(match context.submit(create, request.timeout_ms).await {
+                Ok(ControllerResponse::CreateTopics(results)) => results,
+                Ok(_) => unreachable!("the controller's response has the type of its request"),
+                Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
+            });
+        }
         CreateTopicsResponse {
             topics: results
                 .into_iter()
@@ -55,11 +55,32 @@ impl Handler for CreateTopics {
     }
 }
 
+/// The result of each topic, by name.
+type Results<T> = Vec<(String, ItemResult<T>)>;
+
+/// The items whose topic the client may change, and the results of the others.
+pub(super) fn split_denied<'a, I, T>(
+    context: &Context,
+    items: &'a [I],
+    name: impl Fn(&I) -> &Str,
+) -> (Vec<&'a I>, Results<T>) {
+    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    for item in items {
+        match context.authorize_topic(name(item)) {
+            Ok(()) => allowed.push(item),
+            Err(code) => denied.push((name(item).to_string(), Err(denial_error(code)))),
+        }
+    }
+    (allowed, denied)
+}
+
 /// The same failure for every item, because none was decided.
-pub(super) fn all_failed<T>(names: Vec<String>, error: &ApiError) -> Vec<(String, ItemResult<T>)> {
+pub(super) fn all_failed<'a, T>(
+    names: impl Iterator<Item = &'a Str>,
+    error: &ApiError,
+) -> Results<T> {
     names
-        .into_iter()
-        .map(|name| (name, Err(error.clone())))
+        .map(|name| (name.to_string(), Err(error.clone())))
         .collect()
 }
 
@@ -98,6 +119,15 @@ fn respond(
     result: ItemResult<CreatedTopic>,
 ) -> CreatableTopicResult {
     match result {
+        Ok(created) if !context.may(AclOperation::DescribeConfigs, Resource::topic(&name)) => {
+            CreatableTopicResult {
+                name: name.into(),
+                topic_id: created.id.get(),
+                error_message: None,
+                topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                ..CreatableTopicResult::default()
+            }
+        }
         Ok(created) => CreatableTopicResult {
             topic_id: created.id.get(),
             num_partitions: created.partitions,

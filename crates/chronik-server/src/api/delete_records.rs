@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_controller::acl::AclOperation;
 use chronik_io::task;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_records_request::{
@@ -22,7 +23,8 @@ use chronik_protocol::generated::delete_records_response::{
 };
 use chronik_types::{ErrorCode, Instant, Offset, PartitionId};
 
-use super::{Context, Handled, Handler};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 use crate::metadata::change_log::names;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::Partition;
@@ -38,6 +40,7 @@ pub(super) struct DeleteRecords;
 impl Handler for DeleteRecords {
     type Request = DeleteRecordsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<DeleteRecordsRequest> = Access::topics(AclOperation::Delete);
 
     async fn handle(
         context: Context,
@@ -120,8 +123,7 @@ fn begin(
     offset: i64,
 ) -> Result<Deletion, ErrorCode> {
     let node = &context.node;
-    let topic = image.topic(topic);
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.resolve_topic(image, TopicKey::Name(topic))?;
     if topic.name.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -140,6 +142,13 @@ fn begin(
         _ => return Err(ErrorCode::OffsetOutOfRange),
     };
     let has_moved = partition.delete_records(start)?;
+    if has_moved {
+        let change = format!(
+            "delete records of {}-{number} before offset {start}",
+            topic.name
+        );
+        context.audit_change(&change, Ok(()));
+    }
     Ok(Deletion {
         partition,
         start,

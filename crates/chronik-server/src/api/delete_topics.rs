@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, DeletedTopic, ItemResult, TopicRef,
 };
@@ -11,13 +12,15 @@ use chronik_protocol::generated::delete_topics_response::{
 };
 use chronik_types::{ErrorCode, TopicId};
 
-use super::{Context, Handled, Handler, message};
+use super::access::{TopicKey, denial_error};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct DeleteTopics;
 
 impl Handler for DeleteTopics {
     type Request = DeleteTopicsRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=6;
+    const ACCESS: Access<DeleteTopicsRequest> = Access::topics(AclOperation::Delete);
 
     async fn handle(
         context: Context,
@@ -33,8 +36,16 @@ impl Handler for DeleteTopics {
             read.map_err(|message| refused.push(refuse(topic, message)))
                 .ok()
         });
-        let topics: Vec<TopicRef> = by_name.chain(by_state).collect();
-        let results = delete(&context, topics, request.timeout_ms).await;
+        let (mut allowed, mut results) = (Vec::new(), Vec::new());
+        for topic in by_name.chain(by_state) {
+            match authorize(&context, &topic) {
+                Ok(()) => allowed.push(topic),
+                Err(code) => results.push((topic, Err(denial_error(code)))),
+            }
+        }
+        if !allowed.is_empty() {
+            results.extend(delete(&context, allowed, request.timeout_ms).await);
+        }
         let decided = results
             .into_iter()
             .map(|(topic, result)| respond(&context, topic, result));
@@ -53,6 +64,25 @@ fn read(topic: &DeleteTopicState) -> Result<TopicRef, &'static str> {
         (None, false) => Ok(TopicRef::Id(TopicId::new(topic.topic_id))),
         (Some(_), false) => Err("You may not specify both topic name and topic id."),
         (None, true) => Err("Neither topic name nor id were specified."),
+    }
+}
+
+/// DELETE on the cluster, or DESCRIBE and DELETE on the topic.
+fn authorize(context: &Context, topic: &TopicRef) -> Result<(), ErrorCode> {
+    if context.may(AclOperation::Delete, Resource::CLUSTER) {
+        return Ok(());
+    }
+    let image = context.node.image();
+    match topic {
+        TopicRef::Name(name) => {
+            context.authorize(AclOperation::Describe, Resource::topic(name))?;
+            let topic = context.visible_topic(&image, TopicKey::Name(name));
+            topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            context.authorize_topic(name)
+        }
+        TopicRef::Id(id) => context
+            .resolve_topic(&image, TopicKey::Id(id.get()))
+            .map(drop),
     }
 }
 
@@ -80,7 +110,7 @@ async fn delete(
     let request = ControllerRequest::DeleteTopics(chronik_controller::DeleteTopics {
         topics: topics.clone(),
     });
-    match context.node.submit(request, timeout_ms).await {
+    match context.submit(request, timeout_ms).await {
         Ok(ControllerResponse::DeleteTopics(results)) => results,
         Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => failed(error),
@@ -102,7 +132,10 @@ fn respond(
             match topic {
                 TopicRef::Name(name) => response.name = Some(name.into()),
                 TopicRef::Id(id) => {
-                    response.name = None;
+                    let image = context.node.image();
+                    let is_denied = error.code == ErrorCode::TopicAuthorizationFailed;
+                    let topic = context.visible_topic(&image, TopicKey::Id(id.get()));
+                    response.name = topic.filter(|_| is_denied).map(|t| t.name.as_str().into());
                     response.topic_id = id.get();
                 }
             }

@@ -5,13 +5,14 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::Resource;
 use chronik_protocol::generated::describe_cluster_request::DescribeClusterRequest;
 use chronik_protocol::generated::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
 use chronik_types::{ErrorCode, NodeId};
 
-use super::{Context, Handled, Handler, authorized_operations};
+use super::{Access, Context, Handled, Handler};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -21,6 +22,7 @@ pub(super) struct DescribeCluster;
 impl Handler for DescribeCluster {
     type Request = DescribeClusterRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<DescribeClusterRequest> = Access::IN_HANDLER;
 
     async fn handle(
         context: Context,
@@ -50,7 +52,8 @@ impl Handler for DescribeCluster {
             ..DescribeClusterResponse::default()
         };
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = authorized_operations::CLUSTER;
+            response.cluster_authorized_operations =
+                context.authorized_operations(Resource::CLUSTER);
         }
         response.into()
     }

@@ -10,6 +10,7 @@ mod frame;
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ApiError, ConfigResource};
 use chronik_io::WaitCause;
 use chronik_protocol::EncodeError;
@@ -23,8 +24,9 @@ use chronik_types::ErrorCode;
 
 use self::entries::{Entries, Wanted};
 use self::frame::FrameBuilder;
-use super::config_resource::{Resource, described, invalid};
-use super::{Completed, Context, Handled, Handler, message};
+use super::access::TopicKey;
+use super::config_resource::{Resource, authorize, described, invalid};
+use super::{Access, Completed, Context, Handled, Handler, message};
 use crate::settings::broker::BrokerSettings;
 
 /// A response up to this size is built without waiting for the memory budget.
@@ -37,6 +39,7 @@ pub(super) struct DescribeConfigs;
 impl Handler for DescribeConfigs {
     type Request = DescribeConfigsRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=4;
+    const ACCESS: Access<DescribeConfigsRequest> = Access::topics(AclOperation::DescribeConfigs);
 
     async fn handle(
         context: Context,
@@ -88,6 +91,7 @@ type Found = Result<Vec<DescribeConfigsResourceResult>, ApiError>;
 
 /// The results of one request.
 struct Results<'a> {
+    context: &'a Context,
     entries: &'a Entries<'a>,
     /// The resources that have no result yet.
     rest: &'a [DescribeConfigsResource],
@@ -98,11 +102,12 @@ struct Results<'a> {
 
 impl<'a> Results<'a> {
     fn new(
-        context: &Context,
+        context: &'a Context,
         entries: &'a Entries<'a>,
         resources: &'a [DescribeConfigsResource],
     ) -> Self {
         Self {
+            context,
             entries,
             rest: resources,
             frame: Ok(FrameBuilder::new(context.version)),
@@ -121,8 +126,10 @@ impl<'a> Results<'a> {
         {
             let own = self.entries.broker.config.node_id;
             let wanted = Wanted::new(asked.configuration_keys.as_deref());
-            let found = described(asked.resource_type, &asked.resource_name, own)
-                .and_then(|resource| describe(self.entries, &resource, &wanted));
+            let (kind, name) = (asked.resource_type, &asked.resource_name);
+            let found = authorize(self.context, AclOperation::DescribeConfigs, kind, name)
+                .and_then(|()| described(kind, name, own))
+                .and_then(|resource| describe(self.context, self.entries, &resource, &wanted));
             self.push(found);
         }
     }
@@ -170,13 +177,17 @@ impl<'a> Results<'a> {
     }
 }
 
-fn describe(entries: &Entries<'_>, resource: &Resource, wanted: &Wanted<'_>) -> Found {
+fn describe(
+    context: &Context,
+    entries: &Entries<'_>,
+    resource: &Resource,
+    wanted: &Wanted<'_>,
+) -> Found {
     Ok(match resource {
         Resource::Loggers => entries.loggers(wanted),
         Resource::Stored(ConfigResource::Topic(name)) => {
-            if entries.broker.image.topic(name.as_str()).is_none() {
-                return Err(ApiError::bare(ErrorCode::UnknownTopicOrPartition));
-            }
+            let found = context.resolve_topic(entries.broker.image, TopicKey::Name(name.as_str()));
+            found.map_err(ApiError::bare)?;
             entries.topic(name, wanted)
         }
         Resource::Stored(ConfigResource::Broker(_)) => entries.broker(wanted),

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_log::PartitionLog;
 use chronik_protocol::generated::describe_log_dirs_request::DescribeLogDirsRequest;
 use chronik_protocol::generated::describe_log_dirs_response::{
@@ -14,13 +15,20 @@ use chronik_protocol::generated::describe_log_dirs_response::{
     PartitionUpkeep,
 };
 
-use super::{Context, Handled, Handler};
+use super::{Access, Context, Handled, Handler};
 
 pub(super) struct DescribeLogDirs;
 
 impl Handler for DescribeLogDirs {
     type Request = DescribeLogDirsRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=5;
+    const ACCESS: Access<DescribeLogDirsRequest> =
+        Access::cluster(AclOperation::Describe, |_, _, error| {
+            DescribeLogDirsResponse {
+                error_code: error.code.code(),
+                ..DescribeLogDirsResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{Drain, KAFKA_REASSIGNMENT};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_request::DescribeOperationsRequest;
@@ -15,7 +16,7 @@ use chronik_protocol::generated::describe_operations_response::{
 use chronik_types::{ChronikVersion, ErrorCode, NodeId};
 
 use super::operate_cluster::{bytes, count, ids};
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 use crate::broker::node_reports::{Scope, level_max};
 use crate::broker::survey::Survey;
 use crate::settings::broker::BrokerSettings;
@@ -25,6 +26,14 @@ pub(super) struct DescribeOperations;
 impl Handler for DescribeOperations {
     type Request = DescribeOperationsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<DescribeOperationsRequest> =
+        Access::cluster(AclOperation::Describe, |_, _, error| {
+            DescribeOperationsResponse {
+                error_code: error.code.code(),
+                error_message: message(error.message),
+                ..DescribeOperationsResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,

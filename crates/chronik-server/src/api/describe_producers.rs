@@ -2,13 +2,15 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::describe_producers_request::DescribeProducersRequest;
 use chronik_protocol::generated::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
-use chronik_types::{ErrorCode, Offset, PartitionId, Sequence};
+use chronik_types::{Offset, PartitionId, Sequence};
 
-use super::{Context, Handled, Handler};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 use crate::replica::error_code::of_partition;
 
 pub(super) struct DescribeProducers;
@@ -16,6 +18,7 @@ pub(super) struct DescribeProducers;
 impl Handler for DescribeProducers {
     type Request = DescribeProducersRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<DescribeProducersRequest> = Access::topics(AclOperation::Read);
 
     async fn handle(
         context: Context,
@@ -23,9 +26,10 @@ impl Handler for DescribeProducers {
     ) -> Handled<DescribeProducersResponse> {
         let image = context.node.image();
         let topics = request.topics.into_iter().map(|topic| {
-            let id = image.topic(&topic.name).map(|topic| topic.id);
+            let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
+            let id = found.map(|topic| topic.id);
             let partitions = topic.partition_indexes.iter().map(|index| {
-                let held = id.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|id| {
+                let held = id.and_then(|id| {
                     let partition = context.node.partition(id, PartitionId::new(*index));
                     let held = partition.and_then(|p| p.positions(None).map(|_| p));
                     held.map_err(|error| of_partition(&error))

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::describe_quorum_request::DescribeQuorumRequest;
 use chronik_protocol::generated::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, NodeImage, NodeStall, PartitionData, ReplicaState,
@@ -17,7 +18,7 @@ use chronik_protocol::generated::describe_quorum_response::{
 };
 use chronik_types::{ErrorCode, Timestamp, Uuid};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
 use crate::settings::Endpoint;
@@ -33,6 +34,14 @@ pub(super) struct DescribeQuorum;
 impl Handler for DescribeQuorum {
     type Request = DescribeQuorumRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<DescribeQuorumRequest> =
+        Access::cluster(AclOperation::Describe, |_, _, error| {
+            DescribeQuorumResponse {
+                error_code: error.code.code(),
+                error_message: message(error.message),
+                ..DescribeQuorumResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,

@@ -6,6 +6,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_protocol::generated::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use chronik_protocol::generated::describe_topic_partitions_response::{
@@ -14,7 +15,8 @@ use chronik_protocol::generated::describe_topic_partitions_response::{
 };
 use chronik_types::{ErrorCode, NodeId, TopicName};
 
-use super::{Context, Handled, Handler, authorized_operations};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 
 /// Kafka's `max.request.partition.size.limit`.
 const PARTITIONS_MAX: usize = 2000;
@@ -24,6 +26,7 @@ pub(super) struct DescribeTopicPartitions;
 impl Handler for DescribeTopicPartitions {
     type Request = DescribeTopicPartitionsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<DescribeTopicPartitionsRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(
         context: Context,
@@ -45,7 +48,10 @@ impl Handler for DescribeTopicPartitions {
             None => ("", 0),
         };
         let mut names: Vec<&str> = if request.topics.is_empty() {
-            image.topics().map(|topic| topic.name.as_str()).collect()
+            context
+                .visible_topics(&image)
+                .map(|topic| topic.name.as_str())
+                .collect()
         } else {
             request
                 .topics
@@ -72,11 +78,15 @@ impl Handler for DescribeTopicPartitions {
                 });
                 break;
             }
-            let Some(topic) = image.topic(name) else {
-                response.topics.push(unknown(name));
-                continue;
+            let topic = match context.resolve_topic(&image, TopicKey::Name(name)) {
+                Ok(topic) => topic,
+                Err(code) => {
+                    response.topics.push(failed(&context, name, code));
+                    continue;
+                }
             };
-            let page = describe(&image, topic, skip, left, request.include_min_isr);
+            let mut page = describe(&image, topic, skip, left, request.include_min_isr);
+            page.topic_authorized_operations = context.authorized_operations(Resource::topic(name));
             let reached = skip + page.partitions.len();
             left -= page.partitions.len();
             skip = 0;
@@ -107,17 +117,19 @@ fn illegal_cursor(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPart
     }
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
-    let code = match TopicName::new(name) {
-        Ok(_) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopicException,
-    };
-    DescribeTopicPartitionsResponseTopic {
+fn failed(context: &Context, name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    let mut topic = DescribeTopicPartitionsResponseTopic {
         error_code: code.code(),
         name: Some(name.into()),
-        topic_authorized_operations: authorized_operations::TOPIC,
         ..DescribeTopicPartitionsResponseTopic::default()
+    };
+    if code == ErrorCode::UnknownTopicOrPartition {
+        topic.topic_authorized_operations = context.authorized_operations(Resource::topic(name));
+        if TopicName::new(name).is_err() {
+            topic.error_code = ErrorCode::InvalidTopicException.code();
+        }
     }
+    topic
 }
 
 fn describe(
@@ -132,7 +144,6 @@ fn describe(
     DescribeTopicPartitionsResponseTopic {
         name: Some(topic.name.as_str().into()),
         topic_id: topic.id.get(),
-        topic_authorized_operations: authorized_operations::TOPIC,
         is_internal: topic.name.is_internal(),
         partitions: partitions
             .map(|(id, state)| {

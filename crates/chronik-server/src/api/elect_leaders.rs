@@ -7,6 +7,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ElectionType, MAX_RECORDS_PER_USER_REQUEST,
 };
@@ -16,7 +17,7 @@ use chronik_protocol::generated::elect_leaders_response::{
 };
 use chronik_types::{ErrorCode, PartitionId};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 
 /// Error messages in one response; further partitions get only the code.
 const TEXTS_MAX: usize = 10_000;
@@ -29,12 +30,15 @@ pub(super) struct ElectLeaders;
 impl Handler for ElectLeaders {
     type Request = ElectLeadersRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<ElectLeadersRequest> =
+        Access::cluster(AclOperation::Alter, |context, request, error| {
+            failed(context, request, &error)
+        });
 
     async fn handle(
         context: Context,
         request: ElectLeadersRequest,
     ) -> Handled<ElectLeadersResponse> {
-        let topics = request.topic_partitions.as_deref();
         let result = match request.election_type {
             0 => submit(&context, ElectionType::Preferred, &request).await,
             1 => submit(&context, ElectionType::Unclean, &request).await,
@@ -43,17 +47,14 @@ impl Handler for ElectLeaders {
                 format!("Unknown election type {unknown}"),
             )),
         };
-        let mut response = match result {
+        match result {
             Ok(results) => ElectLeadersResponse {
                 replica_election_results: results,
                 ..ElectLeadersResponse::default()
             },
-            Err(error) => failed(topics.unwrap_or_default(), &error),
-        };
-        if context.version == 0 {
-            response.error_code = 0;
+            Err(error) => failed(&context, &request, &error),
         }
-        response.into()
+        .into()
     }
 }
 
@@ -75,7 +76,7 @@ async fn submit(
         let elections = ControllerRequest::ElectLeaders(elections);
         let spent_ms = i32::try_from(clock.now().since(began).as_millis()).unwrap_or(i32::MAX);
         let timeout_ms = request.timeout_ms.saturating_sub(spent_ms);
-        let part = match context.node.submit(elections, timeout_ms).await? {
+        let part = match context.submit(elections, timeout_ms).await? {
             ControllerResponse::ElectLeaders(part) => part?,
             _ => unreachable!("the controller's response has the type of its request"),
         };
@@ -123,7 +124,12 @@ fn split(topics: &[TopicPartitions]) -> Vec<Part> {
 }
 
 /// Every partition that was asked for has the error too, and the text while that is no burden.
-fn failed(topics: &[TopicPartitions], error: &ApiError) -> ElectLeadersResponse {
+fn failed(
+    context: &Context,
+    request: &ElectLeadersRequest,
+    error: &ApiError,
+) -> ElectLeadersResponse {
+    let topics = request.topic_partitions.as_deref().unwrap_or_default();
     let asked: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let text = message(error.message.clone()).filter(|_| asked <= TEXTS_MAX);
     let result = |id: &i32| PartitionResult {
@@ -136,7 +142,11 @@ fn failed(topics: &[TopicPartitions], error: &ApiError) -> ElectLeadersResponse 
         partition_result: topic.partitions.iter().map(result).collect(),
     };
     ElectLeadersResponse {
-        error_code: error.code.code(),
+        error_code: if context.version == 0 {
+            0
+        } else {
+            error.code.code()
+        },
         replica_election_results: topics.iter().map(topic).collect(),
         ..ElectLeadersResponse::default()
     }

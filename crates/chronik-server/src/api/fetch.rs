@@ -15,13 +15,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::fetch_request::FetchRequest;
 use chronik_protocol::generated::fetch_response::{
     FetchResponse, FetchableTopicResponse, NodeEndpoint,
 };
 use chronik_types::ErrorCode;
 
-use super::{Completed, Context, Handled, Handler};
+use super::{Access, Completed, Context, Handled, Handler};
 use crate::broker::fetch_session::PartitionAnswer;
 use crate::replica::partition::{FetchWaiter, Partition};
 use read::{Outcome, Plan, ReadLimits};
@@ -31,6 +32,7 @@ pub(super) struct Fetch;
 impl Handler for Fetch {
     type Request = FetchRequest;
     const VERSIONS: RangeInclusive<i16> = 4..=18;
+    const ACCESS: Access<FetchRequest> = Access::topics(AclOperation::Read);
 
     async fn handle(context: Context, request: FetchRequest) -> Handled<FetchResponse> {
         if let Some(code) = refuse(&request) {
@@ -63,13 +65,13 @@ impl Handler for Fetch {
         let mut plan = Plan::new(&context, begun.wanted, limits, rack);
         // What is never returned at once cannot be waited for.
         let min_bytes = min_bytes.min(plan.bytes_max());
-        let mut outcome = plan.read(&context).await;
+        let mut outcome = plan.read_authorized(&context).await;
         if outcome.may_be_outdated {
             // The client may have heard of a new topic or leader before this node.
             outcome.release();
             node.wait_for_read_barrier().await;
             plan.find_again(&context);
-            outcome = plan.read(&context).await;
+            outcome = plan.read_authorized(&context).await;
         }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         let must_yield = async || {
@@ -82,17 +84,18 @@ impl Handler for Fetch {
             let waiter = Arc::new(FetchWaiter::default());
             let _parked = Parked::new(plan.partitions(), &waiter);
             // What came between the last look and parking would not wake us.
-            outcome = plan.read(&context).await;
+            outcome = plan.read_authorized(&context).await;
             if outcome.is_enough(min_bytes) {
                 break;
             }
             outcome.release();
             tokio::select! {
                 () = waiter.woken() => {}
+                () = context.until_acls_differ(plan.acls()) => {}
                 () = clock.sleep_until(deadline) => {}
                 () = must_yield(), if yields_from < deadline => deadline = yields_from,
             }
-            outcome = plan.read(&context).await;
+            outcome = plan.read_authorized(&context).await;
         }
         plan.count_sent(&outcome);
         if let Some(session) = begun.session {

@@ -7,6 +7,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_protocol::Str;
 use chronik_protocol::generated::find_coordinator_request::FindCoordinatorRequest;
 use chronik_protocol::generated::find_coordinator_response::{
@@ -14,7 +15,7 @@ use chronik_protocol::generated::find_coordinator_response::{
 };
 use chronik_types::ErrorCode;
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 use crate::broker::BrokerView;
 use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
@@ -42,18 +43,28 @@ impl Missing {
 impl Handler for FindCoordinator {
     type Request = FindCoordinatorRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
+    const ACCESS: Access<FindCoordinatorRequest> = Access::groups(AclOperation::Describe);
 
     async fn handle(
         context: Context,
         request: FindCoordinatorRequest,
     ) -> Handled<FindCoordinatorResponse> {
-        prepare(&context, request.key_type).await;
+        let key_type = request.key_type;
         if context.version < 4 {
-            return one(find(&context, request.key_type, &request.key)).into();
+            let allowed = authorize(&context, key_type, &request.key);
+            if allowed.is_ok() {
+                prepare(&context, key_type).await;
+            }
+            return one(allowed.and_then(|()| find(&context, key_type, &request.key))).into();
         }
-        let keys = request.coordinator_keys.into_iter();
-        let coordinators = keys.map(|key| {
-            let found = find(&context, request.key_type, &key);
+        let keys = request.coordinator_keys;
+        let allowed = keys.iter().map(|key| authorize(&context, key_type, key));
+        let allowed: Vec<_> = allowed.collect();
+        if allowed.iter().any(Result::is_ok) {
+            prepare(&context, key_type).await;
+        }
+        let coordinators = keys.into_iter().zip(allowed).map(|(key, allowed)| {
+            let found = allowed.and_then(|()| find(&context, key_type, &key));
             of_many(key, found)
         });
         FindCoordinatorResponse {
@@ -64,12 +75,25 @@ impl Handler for FindCoordinator {
     }
 }
 
+fn authorize(context: &Context, key_type: i8, key: &str) -> Result<(), Missing> {
+    let allowed = match key_type {
+        GROUP => context.authorize_group(key),
+        TRANSACTION => {
+            let resource = Resource::new(ResourceType::TransactionalId, key);
+            context.authorize(AclOperation::Describe, resource)
+        }
+        SHARE => context.authorize(AclOperation::ClusterAction, Resource::CLUSTER),
+        _ => Ok(()),
+    };
+    allowed.map_err(|code| Missing::new(code, "Authorization failed."))
+}
+
 /// What there is to do once for all keys of a request.
 async fn prepare(context: &Context, key_type: i8) {
     let node = &context.node;
     match key_type {
         GROUP if node.image().topic(CONSUMER_OFFSETS).is_none() => {
-            node.auto_create(&[CONSUMER_OFFSETS]).await;
+            node.auto_create(None, &[CONSUMER_OFFSETS]).await;
         }
         TRANSACTION => {
             tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, "rejected a request for a transaction coordinator: transactions are not supported yet");

@@ -18,15 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use chronik_controller::{MetadataImage, TopicImage};
 use chronik_coordinator::{Client, Reply, Request};
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, PartitionId, TopicId, Uuid};
+use chronik_types::{ErrorCode, PartitionId};
 
 use super::Context;
 
-/// Asks the shard of `group`.
+/// Asks the shard of `group`, if the client has the API's operation on the group.
 async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
+    context.authorize_group(group)?;
     let image = context.node.image();
     context.node.groups.ask(&image, group, request, None).await
 }
@@ -34,6 +34,7 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
 /// As [`ask`], for what may be parked for minutes: the shard gives back the request's room once it
 /// has taken over what it needs, and nothing here keeps the frame.
 async fn ask_and_park(context: Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
+    context.authorize_group(group)?;
     let image = context.node.image();
     let groups = Arc::clone(&context.node.groups);
     let memory = context.memory.take();
@@ -45,7 +46,7 @@ async fn ask_and_park(context: Context, group: &str, request: Request) -> Result
 #[derive(Default)]
 struct Placed {
     by_shard: BTreeMap<PartitionId, Vec<Str>>,
-    /// Those that nobody here keeps, and what their clients are told.
+    /// The groups that are denied or not coordinated here, with their error codes.
     lost: Vec<(Str, ErrorCode)>,
 }
 
@@ -56,7 +57,8 @@ fn placed(context: &Context, groups: &[Str]) -> Placed {
     let groups: BTreeSet<&str> = groups.iter().map(Str::as_str).collect();
     for group in groups {
         let group = Str::from(group);
-        match context.node.groups.place(&image, &group) {
+        let allowed = context.authorize_group(&group);
+        match allowed.and_then(|()| context.node.groups.place(&image, &group)) {
             Ok(shard) => placed.by_shard.entry(shard).or_default().push(group),
             Err(code) => placed.lost.push((group, code)),
         }
@@ -74,22 +76,6 @@ macro_rules! expect_reply {
     };
 }
 use expect_reply;
-
-/// A topic by its name, or by its id from the version on that has ids.
-fn topic<'a>(
-    image: &'a MetadataImage,
-    by_id: bool,
-    name: &str,
-    id: Uuid,
-) -> Result<&'a TopicImage, ErrorCode> {
-    if by_id {
-        let found = image.topic_by_id(TopicId::new(id));
-        found.ok_or(ErrorCode::UnknownTopicId)
-    } else {
-        let found = image.topic(name);
-        found.ok_or(ErrorCode::UnknownTopicOrPartition)
-    }
-}
 
 /// A copy that does not keep the request's frame in memory.
 fn detached(text: &Str) -> Str {

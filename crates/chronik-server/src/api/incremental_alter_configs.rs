@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{AlterConfigOp, ApiError, ConfigAlteration};
 use chronik_protocol::generated::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -16,8 +17,8 @@ use chronik_protocol::generated::incremental_alter_configs_response::{
 };
 
 use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
-use super::config_resource::{Resource, invalid, resource};
-use super::{Context, Handled, Handler, message};
+use super::config_resource::{Resource, authorize, invalid, resource};
+use super::{Access, Context, Handled, Handler, message};
 use crate::telemetry::log_levels::validate_levels;
 
 pub(super) struct IncrementalAlterConfigs;
@@ -25,6 +26,8 @@ pub(super) struct IncrementalAlterConfigs;
 impl Handler for IncrementalAlterConfigs {
     type Request = IncrementalAlterConfigsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<IncrementalAlterConfigsRequest> =
+        Access::topics(AclOperation::AlterConfigs);
 
     async fn handle(
         context: Context,
@@ -55,8 +58,10 @@ impl Handler for IncrementalAlterConfigs {
 }
 
 fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, ApiError> {
+    let (kind, name) = (asked.resource_type, &asked.resource_name);
+    authorize(context, AclOperation::AlterConfigs, kind, name)?;
     let own = context.node.config.node_id;
-    match resource(asked.resource_type, &asked.resource_name, own)? {
+    match resource(kind, name, own)? {
         Resource::Stored(resource) => Ok(Change::Stored(ConfigAlteration {
             resource,
             ops: asked.configs.iter().map(op).collect::<Result<_, _>>()?,

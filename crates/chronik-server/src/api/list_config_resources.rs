@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::ConfigResource as Stored;
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::list_config_resources_request::ListConfigResourcesRequest;
 use chronik_protocol::generated::list_config_resources_response::{
     ConfigResource, ListConfigResourcesResponse,
@@ -12,7 +13,7 @@ use chronik_protocol::generated::list_config_resources_response::{
 use chronik_types::ErrorCode;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use super::{Context, Handled, Handler};
+use super::{Access, Context, Handled, Handler};
 
 const ALL: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 
@@ -21,6 +22,13 @@ pub(super) struct ListConfigResources;
 impl Handler for ListConfigResources {
     type Request = ListConfigResourcesRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<ListConfigResourcesRequest> =
+        Access::cluster(AclOperation::DescribeConfigs, |_, _, error| {
+            ListConfigResourcesResponse {
+                error_code: error.code.code(),
+                ..ListConfigResourcesResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,

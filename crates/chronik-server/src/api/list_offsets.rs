@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use chronik_controller::acl::AclOperation;
 use chronik_io::task;
 use chronik_protocol::generated::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -22,7 +23,8 @@ use chronik_protocol::generated::list_offsets_response::{
 use chronik_protocol::{Response as _, Str};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
-use super::{Context, Handled, Handler};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
 use crate::replica::partition::Partition;
 
@@ -38,6 +40,7 @@ pub(super) struct ListOffsets;
 impl Handler for ListOffsets {
     type Request = ListOffsetsRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=11;
+    const ACCESS: Access<ListOffsetsRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: ListOffsetsRequest) -> Handled<ListOffsetsResponse> {
         let mut response = answer(&context, &request.topics).await;
@@ -58,7 +61,8 @@ async fn answer(context: &Context, asked: &[ListOffsetsTopic]) -> ListOffsetsRes
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
     let mut places: BTreeMap<Str, usize> = BTreeMap::new();
     for topic in asked {
-        let id = image.topic(&topic.name).map(|topic| topic.id);
+        let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
+        let id = found.map(|topic| topic.id);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let place = (topic.name.clone(), asked.partition_index);
@@ -127,13 +131,14 @@ fn is_supported(timestamp: i64, version: i16) -> bool {
 
 async fn find(
     context: &Context,
-    topic: Option<TopicId>,
+    topic: Result<TopicId, ErrorCode>,
     asked: &ListOffsetsPartition,
 ) -> Result<Option<Found>, ErrorCode> {
-    if !is_supported(asked.timestamp, context.version) {
+    let is_denied = topic == Err(ErrorCode::TopicAuthorizationFailed);
+    if !is_denied && !is_supported(asked.timestamp, context.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = topic?;
     let number = PartitionId::new(asked.partition_index);
     let held = context.node.partition(topic, number);
     let held = held.map_err(|error| of_partition(&error))?;

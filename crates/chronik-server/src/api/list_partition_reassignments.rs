@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_protocol::generated::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use chronik_protocol::generated::list_partition_reassignments_response::{
@@ -12,13 +13,21 @@ use chronik_protocol::generated::list_partition_reassignments_response::{
 };
 use chronik_types::{NodeId, PartitionId};
 
-use super::{Context, Handled, Handler};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct ListPartitionReassignments;
 
 impl Handler for ListPartitionReassignments {
     type Request = ListPartitionReassignmentsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<ListPartitionReassignmentsRequest> =
+        Access::cluster(AclOperation::Describe, |_, _, error| {
+            ListPartitionReassignmentsResponse {
+                error_code: error.code.code(),
+                error_message: message(error.message),
+                ..ListPartitionReassignmentsResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,

@@ -7,12 +7,14 @@
 //! twice is answered once. Where a leader's node has just gone, the answer waits for the election, and
 //! names that node for another moment (`replication/just_left`), but not to who asks for all topics: the
 //! picture of the whole cluster is the image's alone, and so the same from every node (I4).
+//! Topics that the client may not describe are left out of the list of all topics.
 //! Version notes: v1 controller and racks; v5 offline replicas; v8 authorised operations; v10 and
 //! v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_protocol::Str;
 use chronik_protocol::generated::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -21,7 +23,8 @@ use chronik_protocol::generated::metadata_response::{
 };
 use chronik_types::{ErrorCode, NodeId, TopicId, TopicName};
 
-use super::{Context, Handled, Handler, authorized_operations};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 use crate::settings::features;
 use crate::telemetry::health::Stage;
 
@@ -30,6 +33,7 @@ pub(super) struct Metadata;
 impl Handler for Metadata {
     type Request = MetadataRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=13;
+    const ACCESS: Access<MetadataRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: MetadataRequest) -> Handled<MetadataResponse> {
         let wants_all = match &request.topics {
@@ -43,9 +47,10 @@ impl Handler for Metadata {
         let asked = wanted(asked);
         let may_create = context.node.config.auto_create_topics
             && (context.version < 4 || request.allow_auto_topic_creation);
-        if may_create && !wants_all {
-            create_missing(&context, &asked).await;
-        }
+        let uncreatable = match may_create && !wants_all {
+            true => create_missing(&context, &asked).await,
+            false => BTreeSet::new(),
+        };
         let is_asked = |topic: &TopicImage| {
             let is_it = |asked: &MetadataRequestTopic| match &asked.name {
                 Some(name) => **name == *topic.name.as_str(),
@@ -56,22 +61,23 @@ impl Handler for Metadata {
         context.node.wait_for_leader_elections(is_asked).await;
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
-            image
-                .topics()
+            context
+                .visible_topics(&image)
                 .map(|topic| describe(&image, topic))
                 .collect()
         } else {
             asked
                 .into_iter()
-                .map(|asked| answer(&image, asked))
+                .map(|asked| answer(&context, &image, &uncreatable, asked))
                 .collect()
         };
         if request.include_topic_authorized_operations {
-            let known = |topic: &&mut MetadataResponseTopic| {
-                topic.error_code != ErrorCode::UnknownTopicId.code()
-            };
-            for topic in topics.iter_mut().filter(known) {
-                topic.topic_authorized_operations = authorized_operations::TOPIC;
+            let denied = ErrorCode::TopicAuthorizationFailed.code();
+            for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
+                if let Some(name) = &topic.name {
+                    topic.topic_authorized_operations =
+                        context.authorized_operations(Resource::topic(name));
+                }
             }
         }
         let mut response = MetadataResponse {
@@ -82,7 +88,8 @@ impl Handler for Metadata {
             ..MetadataResponse::default()
         };
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = authorized_operations::CLUSTER;
+            response.cluster_authorized_operations =
+                context.authorized_operations(Resource::CLUSTER);
         }
         response.into()
     }
@@ -120,36 +127,56 @@ fn wanted(mut asked: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     asked
 }
 
-async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) {
+/// Creates the named topics that do not exist, and returns those that the client may not create.
+async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BTreeSet<Str> {
     let image = context.node.image();
-    let missing: Vec<&str> = asked
+    let missing = asked
         .iter()
-        .filter(|topic| topic.topic_id.is_zero())
-        .filter_map(|topic| topic.name.as_deref())
-        .filter(|name| TopicName::new(name).is_ok() && image.topic(name).is_none())
-        .collect();
-    if !missing.is_empty() {
-        context.node.auto_create(&missing).await;
+        .filter_map(|topic| topic.name.as_ref())
+        .filter(|name| {
+            context
+                .visible_topic(&image, TopicKey::Name(name))
+                .is_none()
+        })
+        .filter(|name| TopicName::new(name).is_ok() && context.may_describe_topic(name));
+    let (allowed, denied): (Vec<&Str>, Vec<&Str>) = missing.partition(|name| {
+        context.may(AclOperation::Create, Resource::CLUSTER)
+            || context
+                .authorize(AclOperation::Create, Resource::topic(name))
+                .is_ok()
+    });
+    if !allowed.is_empty() {
+        let names: Vec<&str> = allowed.into_iter().map(Str::as_str).collect();
+        for topic in context.node.auto_create(context.requester(), &names).await {
+            context.audit_change(&format!("create topic {topic}"), Ok(()));
+        }
     }
+    denied.into_iter().cloned().collect()
 }
 
-fn answer(image: &MetadataImage, asked: MetadataRequestTopic) -> MetadataResponseTopic {
-    let failed = |code: ErrorCode, name: Option<Str>| MetadataResponseTopic {
+fn answer(
+    context: &Context,
+    image: &MetadataImage,
+    uncreatable: &BTreeSet<Str>,
+    asked: MetadataRequestTopic,
+) -> MetadataResponseTopic {
+    let name = asked.name.as_ref();
+    let key = name.map_or(TopicKey::Id(asked.topic_id), |name| TopicKey::Name(name));
+    let code = match (context.resolve_topic(image, key), name) {
+        (Ok(topic), _) => return describe(image, topic),
+        (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if uncreatable.contains(name) => {
+            ErrorCode::TopicAuthorizationFailed
+        }
+        (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if TopicName::new(name).is_err() => {
+            ErrorCode::InvalidTopicException
+        }
+        (Err(code), _) => code,
+    };
+    MetadataResponseTopic {
         error_code: code.code(),
-        name,
+        name: asked.name,
         topic_id: asked.topic_id,
         ..MetadataResponseTopic::default()
-    };
-    match &asked.name {
-        Some(name) => match (TopicName::new(name), image.topic(name)) {
-            (Err(_), _) => failed(ErrorCode::InvalidTopicException, asked.name.clone()),
-            (Ok(_), None) => failed(ErrorCode::UnknownTopicOrPartition, asked.name.clone()),
-            (Ok(_), Some(topic)) => describe(image, topic),
-        },
-        None => match image.topic_by_id(TopicId::new(asked.topic_id)) {
-            Some(topic) => describe(image, topic),
-            None => failed(ErrorCode::UnknownTopicId, None),
-        },
     }
 }
 

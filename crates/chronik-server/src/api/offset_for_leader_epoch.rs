@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
@@ -11,7 +12,8 @@ use chronik_protocol::generated::offset_for_leader_epoch_response::{
 };
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
-use super::{Context, Handled, Handler};
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler};
 use crate::replica::error_code::of_partition;
 
 pub(super) struct OffsetForLeaderEpoch;
@@ -19,6 +21,7 @@ pub(super) struct OffsetForLeaderEpoch;
 impl Handler for OffsetForLeaderEpoch {
     type Request = OffsetForLeaderEpochRequest;
     const VERSIONS: RangeInclusive<i16> = 2..=4;
+    const ACCESS: Access<OffsetForLeaderEpochRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(
         context: Context,
@@ -26,7 +29,8 @@ impl Handler for OffsetForLeaderEpoch {
     ) -> Handled<OffsetForLeaderEpochResponse> {
         let image = context.node.image();
         let topics = request.topics.into_iter().map(|topic| {
-            let id = image.topic(&topic.topic).map(|topic| topic.id);
+            let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic));
+            let id = found.map(|topic| topic.id);
             OffsetForLeaderTopicResult {
                 partitions: topic
                     .partitions
@@ -48,10 +52,10 @@ impl Handler for OffsetForLeaderEpoch {
 /// clients may read to.
 fn look_up(
     context: &Context,
-    topic: Option<TopicId>,
+    topic: Result<TopicId, ErrorCode>,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = topic?;
     let code = |error| of_partition(&error);
     let partition = context
         .node

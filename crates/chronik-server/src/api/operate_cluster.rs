@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ApiError, Operation, Plan};
 use chronik_protocol::generated::operate_cluster_request::{OperateClusterRequest, OperatedTopic};
 use chronik_protocol::generated::operate_cluster_response::{
@@ -11,13 +12,15 @@ use chronik_protocol::generated::operate_cluster_response::{
 };
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct OperateCluster;
 
 impl Handler for OperateCluster {
     type Request = OperateClusterRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<OperateClusterRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| response(error.into()));
 
     async fn handle(
         context: Context,
@@ -25,7 +28,7 @@ impl Handler for OperateCluster {
     ) -> Handled<OperateClusterResponse> {
         let (dry_run, timeout_ms) = (request.validate_only, request.timeout_ms);
         let plan = match operation(&request) {
-            Some(operation) => context.node.operate(operation, dry_run, timeout_ms).await,
+            Some(operation) => context.operate(operation, dry_run, timeout_ms).await,
             None => {
                 let text = format!("Operation {} is unknown.", request.operation);
                 ApiError::new(ErrorCode::InvalidRequest, text).into()

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use chronik_controller::MetadataImage;
+use chronik_controller::acl::AclOperation;
+use chronik_controller::{MetadataImage, TopicImage};
 use chronik_log::AppendError;
 use chronik_protocol::generated::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -23,7 +24,8 @@ use chronik_protocol::generated::produce_response::{
 use chronik_replication::Acks;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
 
-use super::{Completed, Context, Handled, Handler, message};
+use super::access::TopicKey;
+use super::{Access, Completed, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
@@ -35,6 +37,7 @@ pub(super) struct Produce;
 impl Handler for Produce {
     type Request = ProduceRequest;
     const VERSIONS: RangeInclusive<i16> = 3..=13;
+    const ACCESS: Access<ProduceRequest> = Access::topics(AclOperation::Write);
     const IS_PIPELINED: bool = true;
 
     /// Appends every batch; the response follows when the acks are met.
@@ -188,10 +191,10 @@ impl Writer<'_> {
         let image = self.context.node.image();
         let mut responses = Vec::with_capacity(topics.len());
         for (index, topic) in topics.iter().enumerate() {
-            let id = self.topic_id(&image, topic);
+            let found = self.resolve(&image, topic);
             let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
             for number in 0..topic.partition_data.len() {
-                partition_responses.push(self.partition(&image, id, (index, number), topic).await);
+                partition_responses.push(self.partition(found, (index, number), topic).await);
             }
             responses.push(TopicProduceResponse {
                 name: topic.name.clone(),
@@ -213,44 +216,37 @@ impl Writer<'_> {
         self.hints.clear();
         for (index, number) in std::mem::take(&mut self.refused) {
             let topic = &topics[index];
-            let id = self.topic_id(&image, topic);
+            let found = self.resolve(&image, topic);
             responses[index].partition_responses[number] =
-                self.partition(&image, id, (index, number), topic).await;
+                self.partition(found, (index, number), topic).await;
         }
     }
 
     /// The topic that is meant, if the client may write to it.
-    fn topic_id(
+    fn resolve<'i>(
         &self,
-        image: &MetadataImage,
+        image: &'i MetadataImage,
         topic: &TopicProduceData,
-    ) -> Result<TopicId, ErrorCode> {
+    ) -> Result<&'i TopicImage, ErrorCode> {
         if self.is_transactional {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
-        let found = match self.context.version {
-            13.. => image
-                .topic_by_id(TopicId::new(topic.topic_id))
-                .ok_or(ErrorCode::UnknownTopicId),
-            _ => image
-                .topic(&topic.name)
-                .ok_or(ErrorCode::UnknownTopicOrPartition),
-        }?;
+        let key = TopicKey::new(self.context.version >= 13, &topic.name, topic.topic_id);
+        let found = self.context.resolve_topic(image, key)?;
         if found.name.is_internal() && !self.is_admin() {
             return Err(ErrorCode::InvalidTopicException);
         }
-        Ok(found.id)
+        Ok(found)
     }
 
-    /// Coordinators write the internal topics; of clients only Kafka's own administration may.
+    /// A client writes to an internal topic only with this client id, besides the WRITE permission.
     fn is_admin(&self) -> bool {
         self.context.client_id.as_deref() == Some("__admin_client")
     }
 
     async fn partition(
         &mut self,
-        image: &MetadataImage,
-        id: Result<TopicId, ErrorCode>,
+        found: Result<&TopicImage, ErrorCode>,
         place: (usize, usize),
         topic: &TopicProduceData,
     ) -> PartitionProduceResponse {
@@ -260,12 +256,16 @@ impl Writer<'_> {
             let named = (&*topic.name, topic.topic_id);
             SequencedBatch::of(named, PartitionId::new(data.index), records)
         });
-        let response = match id {
-            Err(code) => failed(data.index, code, None),
-            Ok(id) if self.acks.is_none() => {
-                failed(data.index, illegal_acks(image, id, data.index), None)
+        let response = match found {
+            // A client without the right must not affect the producer that its batch names.
+            Err(code @ ErrorCode::TopicAuthorizationFailed) => {
+                return failed(data.index, code, None);
             }
-            Ok(id) => self.append(id, place, data, sequenced).await,
+            Err(code) => failed(data.index, code, None),
+            Ok(found) if self.acks.is_none() => {
+                failed(data.index, illegal_acks(found, data.index), None)
+            }
+            Ok(found) => self.append(found.id, place, data, sequenced).await,
         };
         if let Some(batch) = sequenced
             && let Some(code) = ErrorCode::from_code(response.error_code)
@@ -359,14 +359,10 @@ fn record_errors(rejected: &Rejected) -> Vec<BatchIndexAndErrorMessage> {
 }
 
 /// UNKNOWN_TOPIC_OR_PARTITION takes precedence over INVALID_REQUIRED_ACKS.
-fn illegal_acks(image: &MetadataImage, topic: TopicId, partition: i32) -> ErrorCode {
-    let partition = PartitionId::new(partition);
-    match image
-        .topic_by_id(topic)
-        .map(|topic| topic.partition(partition))
-    {
-        Some(Some(_)) => ErrorCode::InvalidRequiredAcks,
-        Some(None) | None => ErrorCode::UnknownTopicOrPartition,
+fn illegal_acks(topic: &TopicImage, partition: i32) -> ErrorCode {
+    match topic.partition(PartitionId::new(partition)) {
+        Some(_) => ErrorCode::InvalidRequiredAcks,
+        None => ErrorCode::UnknownTopicOrPartition,
     }
 }
 

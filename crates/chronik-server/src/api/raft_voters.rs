@@ -6,6 +6,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ApiError, Operation};
 use chronik_protocol::Str;
 use chronik_protocol::generated::{
@@ -13,7 +14,7 @@ use chronik_protocol::generated::{
 };
 use chronik_types::{DirectoryId, ErrorCode, NodeId, Uuid};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 
 /// RemoveRaftVoter carries no timeout; this is the request timeout of Kafka's clients.
@@ -24,6 +25,12 @@ pub(super) struct AddRaftVoter;
 impl Handler for AddRaftVoter {
     type Request = AddRaftVoterRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<AddRaftVoterRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| AddRaftVoterResponse {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..AddRaftVoterResponse::default()
+        });
 
     async fn handle(
         context: Context,
@@ -33,7 +40,7 @@ impl Handler for AddRaftVoter {
         let (cluster, directory) = (request.cluster_id.as_ref(), request.voter_directory_id);
         let refusal = match check(node, cluster, voter, directory, ErrorCode::InvalidRequest) {
             Ok(()) => {
-                let added = node.operate(Operation::AddVoter(voter), false, request.timeout_ms);
+                let added = context.operate(Operation::AddVoter(voter), false, request.timeout_ms);
                 added.await.refusal
             }
             Err(error) => Some(error),
@@ -52,6 +59,12 @@ pub(super) struct RemoveRaftVoter;
 impl Handler for RemoveRaftVoter {
     type Request = RemoveRaftVoterRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<RemoveRaftVoterRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| RemoveRaftVoterResponse {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..RemoveRaftVoterResponse::default()
+        });
 
     async fn handle(
         context: Context,
@@ -61,7 +74,8 @@ impl Handler for RemoveRaftVoter {
         let (cluster, directory) = (request.cluster_id.as_ref(), request.voter_directory_id);
         let refusal = match check(node, cluster, voter, directory, ErrorCode::VoterNotFound) {
             Ok(()) => {
-                let removed = node.operate(Operation::RemoveVoter(voter), false, REMOVE_TIMEOUT_MS);
+                let removed =
+                    context.operate(Operation::RemoveVoter(voter), false, REMOVE_TIMEOUT_MS);
                 removed.await.refusal
             }
             Err(error) => Some(error),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::PartitionRisk;
+use chronik_controller::acl::AclOperation;
 use chronik_io::task;
 use chronik_protocol::generated::recover_quorum_request::RecoverQuorumRequest;
 use chronik_protocol::generated::recover_quorum_response::{
@@ -17,7 +18,7 @@ use chronik_protocol::generated::recover_quorum_response::{
 use chronik_raft::Member;
 use chronik_types::{ErrorCode, LogIndex};
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::metadata::recovery::{Outcome, Refusal};
 
@@ -26,6 +27,12 @@ pub(super) struct RecoverQuorum;
 impl Handler for RecoverQuorum {
     type Request = RecoverQuorumRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<RecoverQuorumRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| RecoverQuorumResponse {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..RecoverQuorumResponse::default()
+        });
 
     async fn handle(
         context: Context,
@@ -35,6 +42,10 @@ impl Handler for RecoverQuorum {
         let (recovery, is_dry_run) = (Arc::clone(&node.recovery), request.validate_only);
         // A client that disconnects must not stop a recovery halfway.
         let result = task::detached(async move { recovery.run(is_dry_run).await }).await;
+        if !is_dry_run {
+            let outcome = result.as_ref().map(drop).map_err(error_code);
+            context.audit_change("recover the metadata quorum", outcome);
+        }
         let mut response = match &result {
             Ok(outcome) => describe(outcome),
             Err(refusal) => RecoverQuorumResponse {

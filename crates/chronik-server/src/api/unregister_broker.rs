@@ -4,12 +4,13 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ControllerRequest, ControllerResponse};
 use chronik_protocol::generated::unregister_broker_request::UnregisterBrokerRequest;
 use chronik_protocol::generated::unregister_broker_response::UnregisterBrokerResponse;
 use chronik_types::NodeId;
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;
@@ -19,6 +20,14 @@ pub(super) struct UnregisterBroker;
 impl Handler for UnregisterBroker {
     type Request = UnregisterBrokerRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<UnregisterBrokerRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| {
+            UnregisterBrokerResponse {
+                error_code: error.code.code(),
+                error_message: message(error.message),
+                ..UnregisterBrokerResponse::default()
+            }
+        });
 
     async fn handle(
         context: Context,
@@ -26,7 +35,7 @@ impl Handler for UnregisterBroker {
     ) -> Handled<UnregisterBrokerResponse> {
         let node = NodeId::new(request.broker_id);
         let request = ControllerRequest::RemoveBroker { node };
-        let result = match context.node.submit(request, TIMEOUT_MS).await {
+        let result = match context.submit(request, TIMEOUT_MS).await {
             Ok(ControllerResponse::RemoveBroker(result)) => result,
             Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),

@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_controller::{ControllerRequest, ControllerResponse, FeatureUpdate, UpgradeType};
 use chronik_protocol::generated::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
@@ -13,13 +14,19 @@ use chronik_protocol::generated::update_features_response::{
     UpdatableFeatureResult, UpdateFeaturesResponse,
 };
 
-use super::{Context, Handled, Handler, message};
+use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct UpdateFeatures;
 
 impl Handler for UpdateFeatures {
     type Request = UpdateFeaturesRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<UpdateFeaturesRequest> =
+        Access::cluster(AclOperation::Alter, |_, _, error| UpdateFeaturesResponse {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..UpdateFeaturesResponse::default()
+        });
 
     async fn handle(
         context: Context,
@@ -32,7 +39,7 @@ impl Handler for UpdateFeatures {
                 .collect(),
             validate_only: request.validate_only,
         });
-        let result = match context.node.submit(submitted, request.timeout_ms).await {
+        let result = match context.submit(submitted, request.timeout_ms).await {
             Ok(ControllerResponse::UpdateFeatures(result)) => result,
             Ok(_) => unreachable!("the controller's response has the type of its request"),
             Err(error) => Err(error),

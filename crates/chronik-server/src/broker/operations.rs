@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, MetadataImage, Operate, Operation, Plan,
-    Usage, check_operations_level,
+    Requester, Usage, check_operations_level,
 };
 use chronik_types::ErrorCode;
 
@@ -25,16 +25,22 @@ impl Broker {
         dry_run: bool,
         timeout_ms: i32,
     ) -> Plan {
+        self.operate_for(None, operation, dry_run, timeout_ms).await
+    }
+
+    /// As [`Self::operate`], on a client's behalf.
+    pub(crate) async fn operate_for(
+        self: &Arc<Self>,
+        requester: Option<Requester>,
+        operation: Operation,
+        dry_run: bool,
+        timeout_ms: i32,
+    ) -> Plan {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let mut waits_for = "the controller did not respond; it needs a majority of the voters";
         let done = async {
             self.health.reached(Stage::Ready).await;
-            if check_operations_level(&self.image()).is_err() {
-                // The level may have been finalised through another node a moment ago.
-                self.wait_for_read_barrier().await;
-            }
-            // An older controller could not decode the request.
-            check_operations_level(&self.image())?;
+            self.wait_for_level(check_operations_level).await?;
             let usage = match operation.moves_data() {
                 true => self.usage(&self.image()).await?,
                 false => Usage::default(),
@@ -49,7 +55,8 @@ impl Broker {
                 usage,
                 dry_run,
             });
-            let ControllerResponse::Operate(plan) = self.submit(request, i32::MAX).await? else {
+            let response = self.submit_for(requester, request, i32::MAX).await?;
+            let ControllerResponse::Operate(plan) = response else {
                 unreachable!("the controller's response has the type of its request")
             };
             if let Some((node, votes)) = vote.filter(|_| !dry_run && plan.refusal.is_none()) {

@@ -4,10 +4,11 @@
 //! changes have lines of their own, and the others are counted. Of configurations only names are
 //! told: a value may be a secret. If leadership is lost while a change is on its way, it may stand
 //! without a line.
-//! Absent: who asked. A node that passes a request on does not say for whom.
+//! A line before them names the client, where the audit log of the receiving node does.
 
 use chronik_controller::{
     ConfigAlteration, ControllerRequest, ControllerResponse, ItemResult, PartitionResults,
+    Requester,
 };
 
 /// Changes of one request that have lines of their own.
@@ -117,7 +118,16 @@ impl Changes {
     }
 
     /// Writes the lines.
-    pub(crate) fn tell(self) {
+    pub(crate) fn tell(self, requester: Option<&Requester>) {
+        if let Some(requester) = requester {
+            tracing::info!(
+                event = "change_applied",
+                request = self.request,
+                principal = requester.principal.as_str(),
+                peer = %requester.address,
+                "the controller applied a client's request"
+            );
+        }
         self.first.iter().for_each(Change::tell);
         if self.more > 0 {
             tracing::info!(

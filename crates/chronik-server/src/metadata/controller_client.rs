@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
-use chronik_controller::{ControllerRequest, ControllerResponse};
+use chronik_controller::{ControllerRequest, ControllerResponse, Requester};
 use chronik_raft::RaftNode;
 use chronik_types::{LogIndex, NodeId};
 
@@ -45,7 +45,16 @@ impl ControllerClient {
     /// Submits a change and waits for the answer of the controller, with the index of the entry
     /// that carries it. While nobody leads it waits; callers have their own limits.
     pub(crate) async fn submit(&self, request: ControllerRequest) -> Answer {
-        let mut answer = submit(&self.here, request.clone()).await;
+        self.submit_for(None, request).await
+    }
+
+    /// As [`Self::submit`], on a client's behalf. A requester needs level 3 of `chronik.version`.
+    pub(crate) async fn submit_for(
+        &self,
+        requester: Option<Requester>,
+        request: ControllerRequest,
+    ) -> Answer {
+        let mut answer = submit(&self.here, request.clone(), requester.clone()).await;
         for _ in 0..HOPS_MAX {
             let Err(ControllerError::NotController {
                 leader: Some(leader),
@@ -54,8 +63,11 @@ impl ControllerClient {
                 break;
             };
             answer = match self.address_of(leader) {
-                Some(address) => self.forward(leader, &address, &request).await,
-                None => submit(&self.here, request.clone()).await,
+                Some(address) => {
+                    let body = request.encode_for(requester.as_ref());
+                    self.forward(leader, &address, body.into()).await
+                }
+                None => submit(&self.here, request.clone(), requester.clone()).await,
             };
         }
         answer
@@ -91,8 +103,7 @@ impl ControllerClient {
         Some(member.address.0)
     }
 
-    async fn forward(&self, leader: NodeId, address: &str, request: &ControllerRequest) -> Answer {
-        let body = Bytes::from(request.encode());
+    async fn forward(&self, leader: NodeId, address: &str, body: Bytes) -> Answer {
         let unknown = ControllerError::NotController { leader: None };
         let call = self
             .peers
@@ -119,8 +130,8 @@ impl ControllerClient {
 
 /// Answers a request that another node handed on. It is not handed on again.
 pub(crate) async fn answer(queue: &ControllerQueue, body: &[u8]) -> Result<Bytes, DecodeError> {
-    let request = ControllerRequest::decode(body)?;
-    Ok(encode(&submit(queue, request).await))
+    let (request, requester) = ControllerRequest::decode_with_requester(body)?;
+    Ok(encode(&submit(queue, request, requester).await))
 }
 
 fn encode(answer: &Answer) -> Bytes {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use chronik_controller::{
     Controller, ControllerRequest, ControllerResponse, DecisionBatch, MetadataEntry, MetadataImage,
-    Random, UpdateBrokerStatus, WantedStatus,
+    Random, Requester, UpdateBrokerStatus, WantedStatus,
 };
 use chronik_io::{Clock, Env, Rng, task};
 use chronik_raft::{Leadership, ProposeError, RaftNode};
@@ -40,6 +40,7 @@ const BARRIER_RETRY: Duration = Duration::from_millis(20);
 /// A request with where its answer goes.
 pub(crate) struct Submission {
     pub(crate) request: ControllerRequest,
+    pub(crate) requester: Option<Requester>,
     pub(crate) reply: oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerError>>,
 }
 
@@ -50,10 +51,15 @@ pub(crate) type ControllerQueue = mpsc::Sender<Submission>;
 pub(crate) async fn submit(
     queue: &ControllerQueue,
     request: ControllerRequest,
+    requester: Option<Requester>,
 ) -> Result<(LogIndex, ControllerResponse), ControllerError> {
     let (reply, answer) = oneshot::channel();
     queue
-        .send(Submission { request, reply })
+        .send(Submission {
+            request,
+            requester,
+            reply,
+        })
         .await
         .map_err(|_| ControllerError::Stopping)?;
     answer.await.map_err(|_| ControllerError::Stopping)?
@@ -206,7 +212,11 @@ impl Runtime {
                 broker_epoch,
                 status: WantedStatus::Fenced,
             });
-            queued.push_front(Submission { request, reply });
+            queued.push_front(Submission {
+                request,
+                requester: None,
+                reply,
+            });
             Fencing {
                 node,
                 broker_epoch,
@@ -274,7 +284,8 @@ impl Runtime {
             match batch.decide(&submission.request, &mut self.random) {
                 Ok(response) => {
                     if batch.len() > before {
-                        changes.push(Changes::of(&submission.request, &response));
+                        let made = Changes::of(&submission.request, &response);
+                        changes.push((made, submission.requester));
                     }
                     decided.push((submission.reply, response));
                 }
@@ -302,7 +313,9 @@ impl Runtime {
         match self.raft.propose(term, batch.into_entry()).await {
             Ok(applied) => {
                 tracing::trace!(target: "chronik::metadata", index = %applied.index, requests = decided.len(), "answered");
-                changes.into_iter().for_each(Changes::tell);
+                for (made, requester) in changes {
+                    made.tell(requester.as_ref());
+                }
                 for (reply, response) in decided {
                     let response = response.settle(assumed, applied.index);
                     // A caller that gave up has its timeout already.
@@ -383,7 +396,7 @@ mod tests {
     const ID: Uuid = Uuid::from_bytes([1; 16]);
 
     async fn ask(queue: &ControllerQueue, request: ControllerRequest) -> ControllerResponse {
-        submit(queue, request).await.expect("it leads").1
+        submit(queue, request, None).await.expect("it leads").1
     }
 
     fn status(broker_epoch: BrokerEpoch, status: WantedStatus) -> ControllerRequest {

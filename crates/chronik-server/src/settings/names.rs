@@ -98,7 +98,6 @@ mod tests {
     fn a_name_of_kafkas_that_a_node_does_not_have_comes_with_what_to_do() {
         let told = [
             "num.io.threads",
-            "super.users",
             "unclean.leader.election.enable",
             "node.idd",
             "nonsense",
@@ -106,7 +105,6 @@ mod tests {
         .map(unknown_to_nodes);
         expect_test::expect![[r#"
             has no effect in Chronik, remove it: all work shares one thread pool with a thread per CPU core
-            has no effect in Chronik, remove it: authorization is not supported yet, so any client that can connect has full access
             this is a dynamic cluster-wide setting: use `chronik config set --cluster unclean.leader.election.enable=VALUE`
             unknown setting; did you mean node.id?
             unknown setting; `chronik config reference` lists them"#]]

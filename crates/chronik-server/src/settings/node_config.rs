@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use chronik_controller::acl::AuthorizerConfig;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
 
@@ -67,6 +68,8 @@ pub struct NodeConfig {
     pub leader_balance: bool,
     /// `leader.imbalance.check.interval.seconds`
     pub leader_balance_interval: Duration,
+    /// `authorizer.class.name` and the authorizer's own settings; `None` allows every request.
+    pub authorizer: Option<AuthorizerConfig>,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
     /// `delete.topic.enable`
@@ -254,6 +257,7 @@ impl NodeConfig {
             leader_balance_interval: Duration::from_secs(
                 read.parsed("leader.imbalance.check.interval.seconds")?,
             ),
+            authorizer: super::authorization::read(&read)?,
             auto_create_topics: read.parsed("auto.create.topics.enable")?,
             delete_topic: read.parsed("delete.topic.enable")?,
             retention_check_interval: Duration::from_millis(

@@ -34,6 +34,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<ByApi, Count>,
     errors: Family<Error, Count>,
+    denials: Family<ByApi, Count>,
     latency: Family<ByApi, Histogram, fn() -> Histogram>,
     bytes_in: Count,
     bytes_out: Count,
@@ -55,6 +56,7 @@ impl Metrics {
             registry: Registry::with_prefix(PREFIX),
             requests: Family::default(),
             errors: Family::default(),
+            denials: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
@@ -70,6 +72,11 @@ impl Metrics {
             "request_errors",
             "Error codes in responses, by Kafka's names",
             metrics.errors.clone(),
+        );
+        registry.register(
+            "authorization_denials",
+            "Operations on a resource that the authorizer denied",
+            metrics.denials.clone(),
         );
         registry.register_with_unit(
             "request_duration",
@@ -129,6 +136,10 @@ impl Metrics {
             }
         });
         has_error
+    }
+
+    pub(crate) fn authorization_denied(&self, api: &'static str) {
+        self.denials.get_or_create(&ByApi { api }).inc();
     }
 
     pub(crate) fn bytes_in(&self, bytes: usize) {

@@ -176,6 +176,9 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
                 None => differences.push(format!("{scope} {name}: missing")),
             }
         }
+        // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
+        here.remove("super.users");
+        here.remove("allow.everyone.if.no.acl.found");
         let ours = here
             .into_values()
             .filter(|c| !c.name.starts_with("chronik."));

@@ -337,6 +337,15 @@ async fn every_advertised_version_is_answered() {
         timeout_ms: 10_000,
     })
     .await;
+    ask_all(c, a, &mut asked, |_| m::DescribeAclsRequest::default()).await;
+    ask_all(c, a, &mut asked, |_| m::CreateAclsRequest {
+        creations: vec![Default::default()],
+    })
+    .await;
+    ask_all(c, a, &mut asked, |_| m::DeleteAclsRequest {
+        filters: vec![Default::default()],
+    })
+    .await;
     ask_groups(c, a, &mut asked, id).await;
 
     let mut keys: Vec<i16> = advertised.iter().map(|(key, ..)| *key).collect();

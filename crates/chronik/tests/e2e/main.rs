@@ -1,5 +1,6 @@
 //! The built binary as a process: started, asked over sockets, killed.
 
+mod acls;
 mod addresses;
 mod answers;
 mod bad_input;

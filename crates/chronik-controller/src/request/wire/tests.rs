@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::acl::tests::{acl, filter};
 use crate::operation::{Disk, Operation, Usage};
 use crate::record::tests::{feature, listener, nodes, resource, topic_id, topic_ref, uuid};
 
@@ -186,6 +187,8 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
         RequestKind::UpdateBrokerStatus => update_broker_status()
             .prop_map(Request::UpdateBrokerStatus)
             .boxed(),
+        RequestKind::CreateAcls => vec(acl(), 0..3).prop_map(Request::CreateAcls).boxed(),
+        RequestKind::DeleteAcls => vec(filter(), 0..3).prop_map(Request::DeleteAcls).boxed(),
         RequestKind::RemoveBroker => node()
             .prop_map(|node| Request::RemoveBroker { node })
             .boxed(),

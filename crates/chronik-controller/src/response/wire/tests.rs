@@ -67,6 +67,12 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
             .prop_map(Response::RegisterBroker)
             .boxed(),
         RequestKind::UpdateBrokerStatus => nothing().prop_map(Response::UpdateBrokerStatus).boxed(),
+        RequestKind::CreateAcls => result(vec(nothing(), 0..3))
+            .prop_map(Response::CreateAcls)
+            .boxed(),
+        RequestKind::DeleteAcls => result(vec(vec(crate::acl::tests::acl(), 0..3), 0..3))
+            .prop_map(Response::DeleteAcls)
+            .boxed(),
         RequestKind::RemoveBroker => nothing().prop_map(Response::RemoveBroker).boxed(),
         RequestKind::CreateTopics => vec((any::<String>(), result(created_topic())), 0..3)
             .prop_map(Response::CreateTopics)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
+use chronik_controller::acl::Acls;
 use chronik_io::WaitCause;
 use chronik_log::FileRegion;
 use chronik_protocol::Str;
@@ -12,8 +13,9 @@ use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
     EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId};
 
+use super::super::access::TopicKey;
 use super::{Context, size};
 use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
 use crate::net::REGION_READ_BYTES;
@@ -38,6 +40,8 @@ pub(super) struct Plan {
     limits: ReadLimits,
     /// The consumer's, where it matters.
     rack: Option<Str>,
+    /// No newer than the ACLs that the partitions were checked with; `None` if none apply.
+    acls: Option<Arc<Acls>>,
 }
 
 struct PlanPartition {
@@ -128,7 +132,7 @@ impl Plan {
         limits: ReadLimits,
         rack: Option<Str>,
     ) -> Self {
-        let image = context.node.image();
+        let (acls, image) = (context.acls(), context.node.image());
         let partitions = wanted.into_iter().map(|(key, request)| PlanPartition {
             found: find(context, &image, &key),
             key,
@@ -136,6 +140,7 @@ impl Plan {
         });
         Self {
             partitions: partitions.collect(),
+            acls,
             rack: rack.filter(|_| context.node.config.read_by_rack && context.version >= 11),
             limits: ReadLimits {
                 bytes: limits
@@ -171,8 +176,44 @@ impl Plan {
             .filter_map(|partition| partition.found.as_ref().ok().cloned())
     }
 
+    pub(super) const fn acls(&self) -> Option<&Arc<Acls>> {
+        self.acls.as_ref()
+    }
+
+    /// Reads every partition that the client may still read. The check follows the read, so no
+    /// record that was appended after a revocation is returned.
+    pub(super) async fn read_authorized(&mut self, context: &Context) -> Outcome {
+        loop {
+            let outcome = self.read(context).await;
+            if !self.refuse_revoked(context) {
+                return outcome;
+            }
+        }
+    }
+
+    /// Checks the partitions again if the ACLs have changed, and returns whether it refused one.
+    fn refuse_revoked(&mut self, context: &Context) -> bool {
+        let Some(seen) = &mut self.acls else {
+            return false;
+        };
+        let current = Arc::clone(context.node.image().acls());
+        if Arc::ptr_eq(&std::mem::replace(seen, current), seen) {
+            return false;
+        }
+        let mut has_refused = false;
+        for partition in &mut self.partitions {
+            if let Ok(held) = &partition.found
+                && let Err(code) = context.authorize_topic(held.topic.as_str())
+            {
+                partition.found = Err(code.into());
+                has_refused = true;
+            }
+        }
+        has_refused
+    }
+
     /// Reads every partition, within the memory budget.
-    pub(super) async fn read(&self, context: &Context) -> Outcome {
+    async fn read(&self, context: &Context) -> Outcome {
         let (budget, env) = (&context.node.reply_budget, &context.node.env);
         let reserve = async |bytes| {
             let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
@@ -359,7 +400,9 @@ impl Plan {
     fn nearer(&self, context: &Context, partition: &Partition) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let (image, (topic, number)) = (context.node.image(), partition.key());
-        let registration = image.topic_by_id(topic)?.partition(number)?;
+        let registration = context
+            .visible_topic(&image, TopicKey::Id(topic.get()))?
+            .partition(number)?;
         let is_near = |node: &NodeId| {
             let broker = image.broker(*node).filter(|broker| broker.is_active());
             broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
@@ -377,13 +420,8 @@ fn find(
     image: &MetadataImage,
     key: &FetchKey,
 ) -> Result<Arc<Partition>, Refusal> {
-    let (topic, unknown) = if context.version >= 13 {
-        let id = TopicId::new(key.topic_id);
-        (image.topic_by_id(id), ErrorCode::UnknownTopicId)
-    } else {
-        (image.topic(&key.topic), ErrorCode::UnknownTopicOrPartition)
-    };
-    let topic = topic.ok_or(unknown)?;
+    let named = TopicKey::new(context.version >= 13, &key.topic, key.topic_id);
+    let topic = context.resolve_topic(image, named)?;
     let number = PartitionId::new(key.partition);
     let held = context.node.partition(topic.id, number);
     held.map_err(Refusal::from)

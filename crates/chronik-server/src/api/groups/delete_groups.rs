@@ -2,13 +2,14 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::Request;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::{DeleteGroupsRequest, DeleteGroupsResponse};
 use chronik_types::ErrorCode;
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
 use crate::metadata::change_log::names;
 
@@ -17,6 +18,7 @@ pub(in crate::api) struct DeleteGroups;
 impl Handler for DeleteGroups {
     type Request = DeleteGroupsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const ACCESS: Access<DeleteGroupsRequest> = Access::groups(AclOperation::Delete);
 
     async fn handle(
         context: Context,
@@ -45,6 +47,9 @@ impl Handler for DeleteGroups {
 fn tell(context: &Context, results: &[DeletableGroupResult]) {
     let deleted = results.iter().filter(|result| result.error_code == 0);
     let deleted: Vec<&str> = deleted.map(|result| result.group_id.as_str()).collect();
+    for group in &deleted {
+        context.audit_change(&format!("delete group {group}"), Ok(()));
+    }
     if !deleted.is_empty() {
         tracing::info!(event = "group_deleted", groups = names(&deleted), client = context.client_id.as_deref(), peer = %context.connection.peer, "consumer groups deleted");
     }

@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_coordinator::{GroupEvent, Request};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupEvent};
 use chronik_protocol::generated::{DescribeGroupsRequest, DescribeGroupsResponse};
 use chronik_types::{ErrorCode, PartitionId};
 
-use super::super::{Context, Handled, Handler, authorized_operations};
+use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
 
 pub(in crate::api) struct DescribeGroups;
@@ -21,6 +22,7 @@ pub(in crate::api) struct DescribeGroups;
 impl Handler for DescribeGroups {
     type Request = DescribeGroupsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
+    const ACCESS: Access<DescribeGroupsRequest> = Access::groups(AclOperation::Describe);
 
     async fn handle(
         context: Context,
@@ -56,7 +58,8 @@ impl Handler for DescribeGroups {
                 group.error_message = None;
             }
             if with_operations && group.error_code == 0 {
-                group.authorized_operations = authorized_operations::GROUP;
+                group.authorized_operations =
+                    context.authorized_operations(Resource::group(&group.group_id));
             }
             Some(group)
         });

@@ -4,10 +4,11 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{Heartbeat as Beat, Request};
 use chronik_protocol::generated::{HeartbeatRequest, HeartbeatResponse};
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::{ask, expect_reply};
 
 pub(in crate::api) struct Heartbeat;
@@ -15,6 +16,7 @@ pub(in crate::api) struct Heartbeat;
 impl Handler for Heartbeat {
     type Request = HeartbeatRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const ACCESS: Access<HeartbeatRequest> = Access::groups(AclOperation::Read);
 
     async fn handle(context: Context, request: HeartbeatRequest) -> Handled<HeartbeatResponse> {
         let group = request.group_id.clone();

@@ -5,10 +5,11 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{JoinGroup as Join, Request};
 use chronik_protocol::generated::{JoinGroupRequest, JoinGroupResponse};
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::{ask_and_park, client, detached, expect_reply};
 
 pub(in crate::api) struct JoinGroup;
@@ -16,6 +17,7 @@ pub(in crate::api) struct JoinGroup;
 impl Handler for JoinGroup {
     type Request = JoinGroupRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=9;
+    const ACCESS: Access<JoinGroupRequest> = Access::groups(AclOperation::Read);
 
     async fn handle(context: Context, mut request: JoinGroupRequest) -> Handled<JoinGroupResponse> {
         request.group_id = detached(&request.group_id);

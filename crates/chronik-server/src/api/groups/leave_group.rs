@@ -4,10 +4,11 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{LeaveGroup as Leave, Request};
 use chronik_protocol::generated::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::{ask, expect_reply};
 
 pub(in crate::api) struct LeaveGroup;
@@ -15,6 +16,7 @@ pub(in crate::api) struct LeaveGroup;
 impl Handler for LeaveGroup {
     type Request = LeaveGroupRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const ACCESS: Access<LeaveGroupRequest> = Access::groups(AclOperation::Read);
 
     async fn handle(context: Context, request: LeaveGroupRequest) -> Handled<LeaveGroupResponse> {
         let group = request.group_id.clone();

@@ -1,14 +1,15 @@
-//! ListGroups: v0-v5. The groups that this node coordinates.
+//! ListGroups: v0-v5. The groups that this node coordinates and that the client may describe.
 //!
 //! Version notes: v4 states; v5 types.
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_coordinator::{ListGroups as List, Request};
 use chronik_protocol::generated::{ListGroupsRequest, ListGroupsResponse};
 use chronik_types::ErrorCode;
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::expect_reply;
 
 pub(in crate::api) struct ListGroups;
@@ -16,6 +17,7 @@ pub(in crate::api) struct ListGroups;
 impl Handler for ListGroups {
     type Request = ListGroupsRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const ACCESS: Access<ListGroupsRequest> = Access::IN_HANDLER;
 
     async fn handle(context: Context, request: ListGroupsRequest) -> Handled<ListGroupsResponse> {
         let filter = List {
@@ -39,6 +41,12 @@ impl Handler for ListGroups {
                     .into();
                 }
             }
+        }
+        if !context.may(AclOperation::Describe, Resource::CLUSTER) {
+            let may_describe = |id: &str| context.may(AclOperation::Describe, Resource::group(id));
+            response
+                .groups
+                .retain(|group| may_describe(&group.group_id));
         }
         response.into()
     }

@@ -7,6 +7,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{OffsetCommit as Commit, Request};
 use chronik_protocol::generated::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -17,23 +18,28 @@ use chronik_protocol::generated::offset_commit_response::{
 use chronik_protocol::generated::{OffsetCommitRequest, OffsetCommitResponse};
 use chronik_types::{ErrorCode, PartitionId};
 
-use super::super::{Context, Handled, Handler};
-use super::{ask, expect_reply, topic};
+use super::super::access::TopicKey;
+use super::super::{Access, Context, Handled, Handler};
+use super::{ask, expect_reply};
 
 pub(in crate::api) struct OffsetCommit;
 
 impl Handler for OffsetCommit {
     type Request = OffsetCommitRequest;
     const VERSIONS: RangeInclusive<i16> = 2..=10;
+    const ACCESS: Access<OffsetCommitRequest> =
+        Access::groups(AclOperation::Read).and_topics(AclOperation::Read);
 
     async fn handle(
         context: Context,
         mut request: OffsetCommitRequest,
     ) -> Handled<OffsetCommitResponse> {
         let image = context.node.image();
+        let allowed = context.authorize_group(&request.group_id);
         let (mut known, mut topics) = (Vec::new(), Vec::new());
         for mut asked in std::mem::take(&mut request.topics) {
-            match topic(&image, context.version >= 10, &asked.name, asked.topic_id) {
+            let key = TopicKey::new(context.version >= 10, &asked.name, asked.topic_id);
+            match allowed.and_then(|()| context.resolve_topic(&image, key)) {
                 Ok(found) => {
                     asked.name = found.name.as_str().into();
                     asked.topic_id = found.id.get();

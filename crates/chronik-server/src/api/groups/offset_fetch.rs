@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use chronik_controller::MetadataImage;
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{FetchTopic, OffsetFetch as Fetch, Request};
 use chronik_protocol::Str;
 use chronik_protocol::generated::offset_fetch_request::{
@@ -21,8 +22,9 @@ use chronik_protocol::generated::offset_fetch_response::{
 use chronik_protocol::generated::{OffsetFetchRequest, OffsetFetchResponse};
 use chronik_types::{ErrorCode, PartitionId, Uuid};
 
-use super::super::{Context, Handled, Handler};
-use super::{ask, expect_reply, topic};
+use super::super::access::TopicKey;
+use super::super::{Access, Context, Handled, Handler};
+use super::{ask, expect_reply};
 
 pub(in crate::api) struct OffsetFetch;
 
@@ -32,6 +34,8 @@ const IDS: i16 = 10;
 impl Handler for OffsetFetch {
     type Request = OffsetFetchRequest;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
+    const ACCESS: Access<OffsetFetchRequest> =
+        Access::groups(AclOperation::Describe).and_topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: OffsetFetchRequest) -> Handled<OffsetFetchResponse> {
         let require_stable = request.require_stable;
@@ -72,17 +76,24 @@ async fn fetch(
     asked: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
+    if let Err(code) = context.authorize_group(&asked.group_id) {
+        return refused(context, asked, code);
+    }
     let image = context.node.image();
     let by_id = context.version >= IDS;
     let mut unknown = Vec::new();
     let topics = asked.topics.as_ref().map(|topics| {
         let known = topics.iter().filter_map(|asked| {
-            // By name a topic need not exist: offsets outlive it for a while.
-            let found = topic(&image, by_id, &asked.name, asked.topic_id).ok();
-            if by_id && found.is_none() {
-                unknown.push(failed(asked, ErrorCode::UnknownTopicId));
-                return None;
-            }
+            let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
+            let found = match context.resolve_topic(&image, key) {
+                Ok(found) => Some(found),
+                // By name a topic need not exist: offsets outlive it for a while.
+                Err(ErrorCode::UnknownTopicOrPartition) => None,
+                Err(code) => {
+                    unknown.push(failed(asked, code));
+                    return None;
+                }
+            };
             Some(FetchTopic {
                 name: found.map_or_else(|| asked.name.clone(), |found| found.name.as_str().into()),
                 topic_id: found.filter(|_| by_id).map(|found| found.id),
@@ -100,8 +111,13 @@ async fn fetch(
         Ok(reply) => expect_reply!(reply, OffsetFetch),
         Err(code) => return refused(context, asked, code),
     };
+    if asked.topics.is_none() {
+        response
+            .topics
+            .retain(|topic| context.may_describe_topic(&topic.name));
+    }
     if by_id {
-        with_ids(&image, &mut response.topics);
+        with_ids(context, &image, &mut response.topics);
     }
     response.topics.extend(unknown);
     if context.version < 2 && response.error_code != 0 {
@@ -120,15 +136,17 @@ fn numbers(indexes: &[i32]) -> Vec<PartitionId> {
 }
 
 /// Offsets of topics that are no more have no id to be told by.
-fn with_ids(image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
-    topics.retain_mut(|answer| match image.topic(&answer.name) {
-        Some(found) => {
-            answer.topic_id = found.id.get();
-            answer.name = Str::default();
-            true
-        }
-        None => false,
-    });
+fn with_ids(context: &Context, image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
+    topics.retain_mut(
+        |answer| match context.visible_topic(image, TopicKey::Name(&answer.name)) {
+            Some(found) => {
+                answer.topic_id = found.id.get();
+                answer.name = Str::default();
+                true
+            }
+            None => false,
+        },
+    );
 }
 
 fn failed(asked: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {

@@ -4,10 +4,11 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{Request, SyncGroup as Sync};
 use chronik_protocol::generated::{SyncGroupRequest, SyncGroupResponse};
 
-use super::super::{Context, Handled, Handler};
+use super::super::{Access, Context, Handled, Handler};
 use super::{ask_and_park, detached, expect_reply};
 
 pub(in crate::api) struct SyncGroup;
@@ -15,6 +16,7 @@ pub(in crate::api) struct SyncGroup;
 impl Handler for SyncGroup {
     type Request = SyncGroupRequest;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const ACCESS: Access<SyncGroupRequest> = Access::groups(AclOperation::Read);
 
     async fn handle(context: Context, mut request: SyncGroupRequest) -> Handled<SyncGroupResponse> {
         request.group_id = detached(&request.group_id);

@@ -294,11 +294,9 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_kafkas_pluggable_parts_are_known_and_the_missing_authorizer_is_told_plainly() {
+    fn settings_of_kafkas_pluggable_parts_are_known() {
         let (toml, remarks) = imported(
-            "super.users=User:admin\n\
-             allow.everyone.if.no.acl.found=false\n\
-             listener.name.office.plain.sasl.jaas.config=x\n\
+            "listener.name.office.plain.sasl.jaas.config=x\n\
              metrics.jmx.exclude=x\n\
              rsm.config.dir=/x\n\
              zookeeper.connect=x\n",
@@ -306,11 +304,9 @@ mod tests {
         assert_eq!(toml, "");
         expect![[r#"
             zookeeper.connect: skipped, the other brokers are known only to ZooKeeper; without --voters or --join this node is a single-node cluster
-            allow.everyone.if.no.acl.found: skipped, authorization is not supported yet, so any client that can connect has full access
             listener.name.office.plain.sasl.jaas.config: skipped, SASL is not supported yet
             metrics.jmx.exclude: skipped, metrics are served in Prometheus format at /metrics
-            rsm.config.dir: skipped, tiered storage is not supported
-            super.users: skipped, authorization is not supported yet, so any client that can connect has full access"#]]
+            rsm.config.dir: skipped, tiered storage is not supported"#]]
         .assert_eq(&remarks);
     }
 

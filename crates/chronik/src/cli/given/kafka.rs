@@ -297,7 +297,7 @@ pub(in crate::cli) fn warning(name: &str) -> Option<String> {
         ));
     }
     match broker_setting_effect(name) {
-        Some(effect) => (name == "authorizer.class.name").then(|| effect.to_owned()),
+        Some(_) => None,
         None => nearest(name, known_names())
             .filter(|near| *near != name)
             .map(|near| format!("unknown setting; did you mean {near}?")),

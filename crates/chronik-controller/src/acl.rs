@@ -1,0 +1,259 @@
+//! Access control lists: Kafka's model of resources, operations and permissions.
+//!
+//! [`Acls`] is the indexed set in the metadata image, [`authorize`] the only place where an access is
+//! decided, and [`AclFilter`] selects ACLs to describe or delete. The node and the command line share them.
+//! Absent: which operation a request needs; its handler declares that.
+
+mod filter;
+mod host;
+mod ruling;
+mod set;
+#[cfg(test)]
+pub(crate) mod tests;
+mod wire;
+
+use std::fmt;
+
+use chronik_types::ErrorCode;
+
+pub use self::filter::{AclFilter, PatternFilter};
+pub use self::ruling::{Action, AuthorizerConfig, Ruling, authorize, authorize_any_topic_write};
+pub use self::set::Acls;
+
+/// The only name of the cluster resource.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+/// As a literal resource name, every resource of the type; as a host, every address.
+pub const WILDCARD: &str = "*";
+/// The principal of an ACL that applies to every client.
+pub const WILDCARD_PRINCIPAL: &str = "User:*";
+
+/// Defines an enum with Kafka's wire codes and names.
+macro_rules! coded {
+    ($(#[$doc:meta])* $kind:ident { $($variant:ident = $code:literal, $name:literal;)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        #[repr(i8)]
+        pub enum $kind {
+            $(#[doc = concat!("`", $name, "`")] $variant = $code,)*
+        }
+
+        impl $kind {
+            /// Every value, by code.
+            pub const VALUES: &[Self] = &[$(Self::$variant,)*];
+
+            /// The code in Kafka's protocol.
+            #[must_use]
+            pub const fn code(self) -> i8 {
+                self as i8
+            }
+
+            /// `None` for UNKNOWN, for the codes that only filters have, and for unassigned codes.
+            #[must_use]
+            pub const fn from_code(code: i8) -> Option<Self> {
+                match code {
+                    $($code => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+
+            /// Kafka's name.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+
+        impl fmt::Display for $kind {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+    };
+}
+
+coded! {
+    /// The kinds of resources that ACLs protect.
+    ResourceType {
+        Topic = 2, "TOPIC";
+        Group = 3, "GROUP";
+        Cluster = 4, "CLUSTER";
+        TransactionalId = 5, "TRANSACTIONAL_ID";
+        DelegationToken = 6, "DELEGATION_TOKEN";
+        User = 7, "USER";
+    }
+}
+
+coded! {
+    /// How an ACL's resource name is compared.
+    PatternType {
+        Literal = 3, "LITERAL";
+        Prefixed = 4, "PREFIXED";
+    }
+}
+
+coded! {
+    /// What a principal does to a resource. In an ACL, `ALL` stands for every operation.
+    AclOperation {
+        All = 2, "ALL";
+        Read = 3, "READ";
+        Write = 4, "WRITE";
+        Create = 5, "CREATE";
+        Delete = 6, "DELETE";
+        Alter = 7, "ALTER";
+        Describe = 8, "DESCRIBE";
+        ClusterAction = 9, "CLUSTER_ACTION";
+        DescribeConfigs = 10, "DESCRIBE_CONFIGS";
+        AlterConfigs = 11, "ALTER_CONFIGS";
+        IdempotentWrite = 12, "IDEMPOTENT_WRITE";
+        CreateTokens = 13, "CREATE_TOKENS";
+        DescribeTokens = 14, "DESCRIBE_TOKENS";
+        TwoPhaseCommit = 15, "TWO_PHASE_COMMIT";
+    }
+}
+
+coded! {
+    /// Whether an ACL grants or forbids.
+    Permission {
+        Deny = 2, "DENY";
+        Allow = 3, "ALLOW";
+    }
+}
+
+impl ResourceType {
+    /// The operations that Kafka defines for resources of this type.
+    #[must_use]
+    pub const fn operations(self) -> &'static [AclOperation] {
+        use AclOperation as Op;
+        match self {
+            Self::Topic => &[
+                Op::Read,
+                Op::Write,
+                Op::Create,
+                Op::Delete,
+                Op::Alter,
+                Op::Describe,
+                Op::DescribeConfigs,
+                Op::AlterConfigs,
+            ],
+            Self::Group => &[
+                Op::Read,
+                Op::Delete,
+                Op::Describe,
+                Op::DescribeConfigs,
+                Op::AlterConfigs,
+            ],
+            Self::Cluster => &[
+                Op::Create,
+                Op::Alter,
+                Op::Describe,
+                Op::ClusterAction,
+                Op::DescribeConfigs,
+                Op::AlterConfigs,
+                Op::IdempotentWrite,
+            ],
+            Self::TransactionalId => &[Op::Write, Op::Describe, Op::TwoPhaseCommit],
+            Self::DelegationToken => &[Op::Describe],
+            Self::User => &[Op::CreateTokens, Op::DescribeTokens],
+        }
+    }
+
+    /// The error code of a denied access to a resource of this type.
+    #[must_use]
+    pub const fn denial_code(self) -> ErrorCode {
+        match self {
+            Self::Topic => ErrorCode::TopicAuthorizationFailed,
+            Self::Group => ErrorCode::GroupAuthorizationFailed,
+            Self::Cluster => ErrorCode::ClusterAuthorizationFailed,
+            Self::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            Self::DelegationToken | Self::User => ErrorCode::DelegationTokenAuthorizationFailed,
+        }
+    }
+}
+
+/// One resource that a request names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Resource<'a> {
+    /// Its type.
+    pub resource_type: ResourceType,
+    /// Its name; it need not exist.
+    pub name: &'a str,
+}
+
+impl<'a> Resource<'a> {
+    /// The cluster.
+    pub const CLUSTER: Self = Self::new(ResourceType::Cluster, CLUSTER_NAME);
+
+    /// Any resource. A delegation token's name is its id, and a user's its principal (`User:NAME`).
+    #[must_use]
+    pub const fn new(resource_type: ResourceType, name: &'a str) -> Self {
+        Self {
+            resource_type,
+            name,
+        }
+    }
+
+    /// A topic.
+    #[must_use]
+    pub const fn topic(name: &'a str) -> Self {
+        Self::new(ResourceType::Topic, name)
+    }
+
+    /// A consumer group.
+    #[must_use]
+    pub const fn group(name: &'a str) -> Self {
+        Self::new(ResourceType::Group, name)
+    }
+}
+
+/// One rule (Kafka: `AclBinding`). Its fields are its identity.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Acl {
+    /// The type of the resources that it covers.
+    pub resource_type: ResourceType,
+    /// How `name` is compared.
+    pub pattern_type: PatternType,
+    /// A resource name, a prefix, or [`WILDCARD`].
+    pub name: String,
+    /// `TYPE:NAME`, or [`WILDCARD_PRINCIPAL`].
+    pub principal: String,
+    /// An IP address, a network in CIDR notation, or [`WILDCARD`]. Any other text matches no client.
+    pub host: String,
+    /// The operation that it grants or forbids.
+    pub operation: AclOperation,
+    /// Whether it grants or forbids.
+    pub permission: Permission,
+}
+
+impl Acl {
+    /// The size of its texts, which counts towards [`Acls::TEXT_BYTES_MAX`].
+    #[must_use]
+    pub fn text_bytes(&self) -> usize {
+        self.name.len() + self.principal.len() + self.host.len()
+    }
+
+    /// Whether its pattern covers the resource of its type that has this name.
+    fn covers(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => self.name == name || self.name == WILDCARD,
+            PatternType::Prefixed => name.starts_with(&self.name),
+        }
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} {} from host {} to {} on {}:{}:{}",
+            self.permission,
+            self.principal,
+            self.host,
+            self.operation,
+            self.resource_type,
+            self.pattern_type,
+            self.name
+        )
+    }
+}

@@ -1,0 +1,46 @@
+//! The client addresses that the host of an ACL stands for.
+
+use core::net::IpAddr;
+
+use super::WILDCARD;
+
+/// A range of addresses. An IPv4 address is held as its IPv4-mapped IPv6 address.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Network {
+    /// Sorts first, so that a lookup can step from one prefix length to the next.
+    pub(super) prefix_len: u8,
+    /// Zero after the prefix.
+    bits: u128,
+}
+
+impl Network {
+    /// `None` for text that matches no address, such as a host name.
+    pub(super) fn parse(host: &str) -> Option<Self> {
+        if host == WILDCARD {
+            return Some(Self {
+                prefix_len: 0,
+                bits: 0,
+            });
+        }
+        let Some((address, prefix_len)) = host.split_once('/') else {
+            return Some(Self::around(host.parse().ok()?, 128));
+        };
+        let address: IpAddr = address.parse().ok()?;
+        let offset = if address.is_ipv4() { 96 } else { 0 };
+        let prefix_len = prefix_len.parse::<u8>().ok()?.checked_add(offset)?;
+        (prefix_len <= 128).then(|| Self::around(address, prefix_len))
+    }
+
+    /// The network with this prefix length, at most 128, that contains the address.
+    pub(super) fn around(address: IpAddr, prefix_len: u8) -> Self {
+        let address = match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        let host_bits = u128::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
+        Self {
+            prefix_len,
+            bits: u128::from(address) & !host_bits,
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The client behind a request that a node forwards to the controller (Kafka: `Envelope`).
+//!
+//! ```text
+//! envelope: kind u8 (30), version u8, principal, address as text, request
+//! ```
+//! Sent from level 3 of `chronik.version`. A request of the node itself has no envelope.
+
+use core::net::SocketAddr;
+
+use chronik_types::Principal;
+
+use super::ControllerRequest;
+use crate::codec::{DecodeError, Reader, Writer};
+
+/// No `RequestKind` has this number.
+const ENVELOPE: [u8; 2] = [30, 0];
+
+/// The client for which a node submits a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Requester {
+    /// Its identity.
+    pub principal: Principal,
+    /// Its address.
+    pub address: SocketAddr,
+}
+
+impl ControllerRequest {
+    /// As [`Self::encode`], in an envelope if there is a requester.
+    #[must_use]
+    pub fn encode_for(&self, requester: Option<&Requester>) -> Vec<u8> {
+        let Some(requester) = requester else {
+            return self.encode();
+        };
+        let mut w = Writer::default();
+        w.bytes.extend(ENVELOPE);
+        w.str(requester.principal.as_str());
+        w.str(&requester.address.to_string());
+        w.bytes.extend(self.encode());
+        w.bytes
+    }
+
+    /// Reads what [`Self::encode_for`] wrote.
+    pub fn decode_with_requester(bytes: &[u8]) -> Result<(Self, Option<Requester>), DecodeError> {
+        let Some(enveloped) = bytes.strip_prefix(&ENVELOPE) else {
+            return Ok((Self::decode(bytes)?, None));
+        };
+        let mut r = Reader::new(enveloped);
+        let (principal, address) = (Principal::parse(&r.str()?), r.str()?.parse().ok());
+        let (principal, address) = principal
+            .zip(address)
+            .ok_or(DecodeError::Invalid { what: "requester" })?;
+        let requester = Requester { principal, address };
+        Ok((Self::decode(r.rest())?, Some(requester)))
+    }
+}

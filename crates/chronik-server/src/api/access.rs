@@ -1,0 +1,255 @@
+//! What each API needs from the ACLs, and the checks that handlers share.
+//!
+//! Every handler declares an [`Access`]. Admission applies a cluster-wide check before the handler
+//! runs. Topics and groups are checked one by one, with the declared operation, when the handler
+//! resolves them through its [`Context`]; `cargo xtask tidy` rejects any other lookup of a topic.
+//! A name is checked before its existence, so a denial does not reveal whether the topic exists.
+
+use std::sync::Arc;
+
+use chronik_controller::acl::{AclOperation, Acls, Resource, ResourceType};
+use chronik_controller::{ApiError, MetadataImage, TopicImage};
+use chronik_protocol::{ApiKey, Request};
+use chronik_types::{ErrorCode, TopicId, Uuid};
+
+use super::Context;
+use crate::security::audit::Caller;
+
+/// Builds an API's response to a request that failed as a whole.
+pub(crate) type Denial<R> = fn(&Context, &R, ApiError) -> <R as Request>::Response;
+
+/// The checks of one API.
+pub(crate) struct Access<R: Request> {
+    pub(super) needs: Needs,
+    /// Present exactly if `needs.cluster` is.
+    denial: Option<Denial<R>>,
+}
+
+/// The operations that an API needs, by kind of resource.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Needs {
+    /// Whether the response does not depend on ACLs, so that it need not wait for them.
+    pub(super) is_open: bool,
+    cluster: Option<AclOperation>,
+    topics: Option<AclOperation>,
+    groups: Option<AclOperation>,
+}
+
+impl<R: Request> Access<R> {
+    /// No check: ApiVersions and the SASL exchange.
+    pub(crate) const OPEN: Self = {
+        let mut access = Self::IN_HANDLER;
+        access.needs.is_open = true;
+        access
+    };
+
+    /// The checks depend on the request; the handler calls [`Context::authorize`] or [`Context::may`].
+    pub(crate) const IN_HANDLER: Self = Self {
+        needs: Needs {
+            is_open: false,
+            cluster: None,
+            topics: None,
+            groups: None,
+        },
+        denial: None,
+    };
+
+    /// The whole request needs this operation on the cluster; otherwise `denial` is its response.
+    pub(crate) const fn cluster(operation: AclOperation, denial: Denial<R>) -> Self {
+        let mut access = Self::IN_HANDLER;
+        access.needs.cluster = Some(operation);
+        access.denial = Some(denial);
+        access
+    }
+
+    /// Each topic needs this operation.
+    pub(crate) const fn topics(operation: AclOperation) -> Self {
+        Self::IN_HANDLER.and_topics(operation)
+    }
+
+    /// Each group needs this operation.
+    pub(crate) const fn groups(operation: AclOperation) -> Self {
+        let mut access = Self::IN_HANDLER;
+        access.needs.groups = Some(operation);
+        access
+    }
+
+    /// Each topic also needs this operation.
+    pub(crate) const fn and_topics(mut self, operation: AclOperation) -> Self {
+        self.needs.topics = Some(operation);
+        self
+    }
+
+    /// The response to a request that lacks the cluster-wide right.
+    pub(super) fn deny(&self, context: &Context, request: &R) -> Option<R::Response> {
+        let (operation, denial) = self.needs.cluster.zip(self.denial)?;
+        let code = context.authorize(operation, Resource::CLUSTER).err()?;
+        let text = format!(
+            "Cluster authorization failed: {} needs the {operation} permission on the cluster.",
+            R::KEY.name()
+        );
+        Some(denial(context, request, ApiError::new(code, text)))
+    }
+}
+
+impl Needs {
+    /// Whether the API creates, alters or deletes topics or the cluster's state.
+    pub(super) fn is_administrative(self) -> bool {
+        use AclOperation::{Alter, AlterConfigs, Create, Delete};
+        let operation = self.cluster.or(self.topics);
+        matches!(operation, Some(Alter | AlterConfigs | Create | Delete))
+    }
+}
+
+/// How a request names a topic.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TopicKey<'a> {
+    Name(&'a str),
+    Id(Uuid),
+}
+
+impl<'a> TopicKey<'a> {
+    /// For a request that has ids instead of names from some version on.
+    pub(super) const fn new(by_id: bool, name: &'a str, id: Uuid) -> Self {
+        if by_id {
+            Self::Id(id)
+        } else {
+            Self::Name(name)
+        }
+    }
+}
+
+impl Context {
+    /// The client behind the request.
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.principal,
+            peer: self.connection.peer,
+            listener: &self.connection.listener,
+        }
+    }
+
+    /// Whether the client may perform an operation. For filters and alternatives: a denial is not logged.
+    pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        self.node.may(self.caller(), operation, resource)
+    }
+
+    /// Checks an operation that the request needs. A denial goes to the audit log.
+    pub(crate) fn authorize(
+        &self,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        let request = self.api_key.name();
+        (self.node).authorize(self.caller(), request, operation, resource)
+    }
+
+    /// Resolves a topic on which the client has the API's operation.
+    pub(super) fn resolve_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        key: TopicKey<'_>,
+    ) -> Result<&'i TopicImage, ErrorCode> {
+        match key {
+            TopicKey::Name(name) => {
+                self.authorize_topic(name)?;
+                image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+            }
+            TopicKey::Id(id) => {
+                let topic = image.topic_by_id(TopicId::new(id));
+                let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
+                self.authorize_topic(topic.name.as_str())?;
+                Ok(topic)
+            }
+        }
+    }
+
+    /// Finds a topic that the client may describe, without logging a denial.
+    pub(super) fn visible_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        key: TopicKey<'_>,
+    ) -> Option<&'i TopicImage> {
+        let topic = match key {
+            TopicKey::Name(name) => image.topic(name),
+            TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
+        };
+        topic.filter(|topic| self.may_describe_topic(topic.name.as_str()))
+    }
+
+    /// All topics that the client may describe, by name; the others are hidden.
+    pub(super) fn visible_topics<'i>(
+        &self,
+        image: &'i MetadataImage,
+    ) -> impl Iterator<Item = &'i TopicImage> {
+        let topics = image.topics();
+        topics.filter(|topic| self.may_describe_topic(topic.name.as_str()))
+    }
+
+    /// Whether the client may learn of a topic.
+    pub(super) fn may_describe_topic(&self, name: &str) -> bool {
+        self.may(AclOperation::Describe, Resource::topic(name))
+    }
+
+    /// Checks the API's operation on a topic that need not exist.
+    pub(super) fn authorize_topic(&self, name: &str) -> Result<(), ErrorCode> {
+        let operation = self.needs.topics.expect("the handler declares topics");
+        // Some rights on the cluster stand for a right on every topic.
+        let on_cluster = match self.api_key {
+            ApiKey::CreateTopics | ApiKey::DeleteTopics => Some(operation),
+            ApiKey::OffsetForLeaderEpoch => Some(AclOperation::ClusterAction),
+            _ => None,
+        };
+        if on_cluster.is_some_and(|operation| self.may(operation, Resource::CLUSTER)) {
+            return Ok(());
+        }
+        self.authorize(operation, Resource::topic(name))
+    }
+
+    /// Checks the API's operation on a group.
+    pub(super) fn authorize_group(&self, name: &str) -> Result<(), ErrorCode> {
+        let operation = self.needs.groups.expect("the handler declares groups");
+        self.authorize(operation, Resource::group(name))
+    }
+
+    /// The operations that the client may perform on a resource, as Kafka's bit field (KIP-430).
+    pub(super) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let is_cluster = resource.resource_type == ResourceType::Cluster;
+        if is_cluster && !self.may(AclOperation::Describe, resource) {
+            return 0;
+        }
+        let operations = resource.resource_type.operations().iter();
+        let allowed = operations.filter(|operation| self.may(**operation, resource));
+        allowed.map(|operation| 1 << operation.code()).sum()
+    }
+
+    /// The ACLs that decisions are now made with; `None` if none applies to this client.
+    pub(super) fn acls(&self) -> Option<Arc<Acls>> {
+        let is_restricted = !self.node.is_unrestricted(&self.principal);
+        is_restricted.then(|| Arc::clone(self.node.image().acls()))
+    }
+
+    /// Returns once this node has other ACLs than `seen`; never for `None`.
+    pub(super) async fn until_acls_differ(&self, seen: Option<&Arc<Acls>>) {
+        if let Some(seen) = seen {
+            let mut images = self.node.image.clone();
+            let changed = images.wait_for(|image| !Arc::ptr_eq(image.acls(), seen));
+            if changed.await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// A denial with Kafka's message, for responses that have one per resource.
+pub(super) fn denial_error(code: ErrorCode) -> ApiError {
+    match code {
+        ErrorCode::TopicAuthorizationFailed => ApiError::new(code, "Topic authorization failed."),
+        ErrorCode::GroupAuthorizationFailed => ApiError::new(code, "Group authorization failed."),
+        ErrorCode::ClusterAuthorizationFailed => {
+            ApiError::new(code, "Cluster authorization failed.")
+        }
+        _ => ApiError::bare(code),
+    }
+}

@@ -1,0 +1,202 @@
+//! Submits a client's administrative change to the controller, and writes it to the audit log.
+//!
+//! A line names what was requested and how it ended. After REQUEST_TIMED_OUT or NOT_CONTROLLER the
+//! change may still have been applied. Of configurations only names are logged: a value may be a secret.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::{
+    ApiError, ControllerRequest, ControllerResponse, ItemResult, Operation, PartitionResults, Plan,
+    Requester, TopicRef,
+};
+use chronik_types::{ErrorCode, Principal};
+
+use super::Context;
+use crate::metadata::change_log::names;
+
+impl Context {
+    /// Submits a change on the client's behalf, and waits until this node has applied it.
+    pub(crate) async fn submit(
+        &self,
+        request: ControllerRequest,
+        timeout_ms: i32,
+    ) -> Result<ControllerResponse, ApiError> {
+        let requester = self.requester();
+        let changes = requester.as_ref().map(|_| requested(&request));
+        let result = self.node.submit_for(requester, request, timeout_ms).await;
+        if let Some(changes) = changes {
+            let outcomes = result.as_ref().map_err(|e| e.code).and_then(outcomes);
+            for (index, change) in changes.iter().enumerate() {
+                let outcome = match &outcomes {
+                    Ok(outcomes) => outcomes.of(index, change),
+                    Err(code) => Err(*code),
+                };
+                self.audit_change(&change.text, outcome);
+            }
+            if let Ok(ControllerResponse::DeleteAcls(Ok(matches))) = &result {
+                for acl in matches.iter().flatten() {
+                    self.audit_change(&format!("delete ACL {acl}"), Ok(()));
+                }
+            }
+        }
+        result
+    }
+
+    /// Submits a cluster operation on the client's behalf.
+    pub(super) async fn operate(
+        &self,
+        operation: Operation,
+        dry_run: bool,
+        timeout_ms: i32,
+    ) -> Plan {
+        let change = match operation.node() {
+            Some(node) => format!("{} node {node}", operation.name()),
+            None => operation.name().to_owned(),
+        };
+        let planned = (self.node).operate_for(self.requester(), operation, dry_run, timeout_ms);
+        let plan = planned.await;
+        if !dry_run {
+            let refusal = plan.refusal.as_ref();
+            self.audit_change(&change, refusal.map_or(Ok(()), |error| Err(error.code)));
+        }
+        plan
+    }
+
+    /// Writes a change to the audit log. `change` must not contain a secret.
+    pub(crate) fn audit_change(&self, change: &str, outcome: Result<(), ErrorCode>) {
+        if self.is_audited() {
+            let (request, outcome) = (self.api_key.name(), outcome.err());
+            let outcome = outcome.map_or("ok", ErrorCode::name);
+            (self.node.audit).change(self.caller(), request, change, outcome);
+        }
+    }
+
+    /// The client, as the controller's log names it; `None` where changes are not audited.
+    pub(super) fn requester(&self) -> Option<Requester> {
+        self.is_audited().then(|| Requester {
+            principal: self.principal.clone(),
+            address: self.connection.peer,
+        })
+    }
+
+    /// An anonymous client of a node without an authorizer is not audited.
+    fn is_audited(&self) -> bool {
+        self.node.config.authorizer.is_some() || self.principal != Principal::anonymous()
+    }
+}
+
+/// One line of the audit log.
+struct Change {
+    /// The key of its result, in a response that is not in the request's order.
+    key: String,
+    text: String,
+}
+
+/// The changes that a request asks for; none if it only validates.
+fn requested(request: &ControllerRequest) -> Vec<Change> {
+    use ControllerRequest as Request;
+    fn each<T>(items: &[T], change: impl Fn(&T) -> (String, String)) -> Vec<Change> {
+        let changes = items.iter().map(change);
+        changes.map(|(key, text)| Change { key, text }).collect()
+    }
+    let keyed = |verb: &str, key: &str| (key.to_owned(), format!("{verb} {key}"));
+    let unkeyed = |text: String| (String::new(), text);
+    match request {
+        Request::CreateTopics(request) if request.validate_only => Vec::new(),
+        Request::CreatePartitions(request) if request.validate_only => Vec::new(),
+        Request::IncrementalAlterConfigs(request) if request.validate_only => Vec::new(),
+        Request::UpdateFeatures(request) if request.validate_only => Vec::new(),
+        Request::CreateTopics(request) => each(&request.topics, |t| keyed("create topic", &t.name)),
+        Request::DeleteTopics(request) => each(&request.topics, |topic| {
+            keyed("delete topic", &topic_key(topic))
+        }),
+        Request::CreatePartitions(request) => each(&request.topics, |topic| {
+            let verb = format!("set {} partitions on topic", topic.count);
+            keyed(&verb, &topic.name)
+        }),
+        Request::IncrementalAlterConfigs(request) => each(&request.resources, |altered| {
+            let keys: Vec<&str> = altered.ops.iter().map(|(key, _)| key.as_str()).collect();
+            let verb = if altered.replace { "replace" } else { "alter" };
+            let resource = altered.resource.to_string();
+            let text = format!("{verb} configs of {resource}: {}", names(&keys));
+            (resource, text)
+        }),
+        Request::AlterPartitionReassignments(request) => each(&request.topics, |(topic, _)| {
+            keyed("reassign partitions of topic", topic)
+        }),
+        Request::UpdateFeatures(request) => each(&request.updates, |update| {
+            unkeyed(format!(
+                "set feature {} to {}",
+                update.feature, update.level
+            ))
+        }),
+        Request::RemoveBroker { node } => {
+            each(&[node], |n| unkeyed(format!("unregister node {n}")))
+        }
+        Request::CreateAcls(acls) => each(acls, |acl| unkeyed(format!("create ACL {acl}"))),
+        Request::DeleteAcls(filters) => each(&[filters.len()], |count| {
+            unkeyed(format!("delete the ACLs that match {count} filter(s)"))
+        }),
+        other => each(&[other.name()], |name| unkeyed((*name).to_owned())),
+    }
+}
+
+/// The failures within a response.
+enum Outcomes {
+    ByKey(BTreeMap<String, ErrorCode>),
+    InOrder(Vec<Option<ErrorCode>>),
+}
+
+impl Outcomes {
+    fn of(&self, index: usize, change: &Change) -> Result<(), ErrorCode> {
+        let failure = match self {
+            Self::ByKey(failures) => failures.get(&change.key).copied(),
+            Self::InOrder(failures) => failures.get(index).copied().flatten(),
+        };
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+/// The error of the whole request, or those of its items.
+fn outcomes(response: &ControllerResponse) -> Result<Outcomes, ErrorCode> {
+    use ControllerResponse as Response;
+    fn failure<T>(result: &ItemResult<T>) -> Option<ErrorCode> {
+        result.as_ref().err().map(|error| error.code)
+    }
+    fn by_key<K, T>(results: &[(K, ItemResult<T>)], key: impl Fn(&K) -> String) -> Outcomes {
+        let failures = results.iter();
+        let failures = failures.filter_map(|(k, result)| Some((key(k), failure(result)?)));
+        Outcomes::ByKey(failures.collect())
+    }
+    fn by_topic(topics: &PartitionResults) -> Outcomes {
+        let failures = topics.iter().filter_map(|(topic, partitions)| {
+            let first = partitions.iter().find_map(|(_, result)| failure(result))?;
+            Some((topic.clone(), first))
+        });
+        Outcomes::ByKey(failures.collect())
+    }
+    Ok(match response {
+        Response::CreateTopics(results) => by_key(results, String::clone),
+        Response::DeleteTopics(results) => by_key(results, topic_key),
+        Response::CreatePartitions(results) => by_key(results, String::clone),
+        Response::IncrementalAlterConfigs(results) => by_key(results, ToString::to_string),
+        Response::AlterPartitionReassignments(Ok(topics)) => by_topic(topics),
+        Response::CreateAcls(Ok(results)) => {
+            Outcomes::InOrder(results.iter().map(failure).collect())
+        }
+        Response::AlterPartitionReassignments(Err(error))
+        | Response::ElectLeaders(Err(error))
+        | Response::UpdateFeatures(Err(error))
+        | Response::RemoveBroker(Err(error))
+        | Response::CreateAcls(Err(error))
+        | Response::DeleteAcls(Err(error)) => return Err(error.code),
+        _ => Outcomes::InOrder(Vec::new()),
+    })
+}
+
+fn topic_key(topic: &TopicRef) -> String {
+    match topic {
+        TopicRef::Name(name) => name.clone(),
+        TopicRef::Id(id) => format!("with id {id}"),
+    }
+}

@@ -1,0 +1,61 @@
+//! What the three ACL APIs share: their preconditions, and Kafka's codes in filters.
+
+use chronik_controller::acl::{AclFilter, AclOperation, PatternFilter, Permission, ResourceType};
+use chronik_controller::{ApiError, ControllerRequest, ControllerResponse, check_acl_level};
+use chronik_protocol::generated::delete_acls_request::DeleteAclsFilter;
+use chronik_types::ErrorCode;
+
+use super::super::Context;
+
+/// The requests carry no timeout; this is the request timeout of Kafka's clients.
+const TIMEOUT_MS: i32 = 30_000;
+
+pub(super) fn check_authorizer(context: &Context) -> Result<(), ApiError> {
+    let text = "No authorizer is configured on this node; set authorizer.class.name.";
+    let authorizer = context.node.config.authorizer.as_ref();
+    authorizer
+        .map(drop)
+        .ok_or_else(|| ApiError::new(ErrorCode::SecurityDisabled, text))
+}
+
+pub(super) async fn submit(
+    context: &Context,
+    request: ControllerRequest,
+) -> Result<ControllerResponse, ApiError> {
+    check_authorizer(context)?;
+    context.node.wait_for_level(check_acl_level).await?;
+    context.submit(request, TIMEOUT_MS).await
+}
+
+/// Reads one of Kafka's enum codes.
+pub(super) fn code<T>(what: &str, code: i8, read: fn(i8) -> Option<T>) -> Result<T, ApiError> {
+    let invalid = || ApiError::new(ErrorCode::InvalidRequest, format!("Invalid {what} {code}."));
+    read(code).ok_or_else(invalid)
+}
+
+pub(super) fn filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
+    fn or_any<T>(what: &str, raw: i8, read: fn(i8) -> Option<T>) -> Result<Option<T>, ApiError> {
+        let specific = (raw != AclFilter::ANY_CODE).then(|| code(what, raw, read));
+        specific.transpose()
+    }
+    let (resource_type, pattern) = (wire.resource_type_filter, wire.pattern_type_filter);
+    Ok(AclFilter {
+        resource_type: or_any("resource type", resource_type, ResourceType::from_code)?,
+        pattern: code("pattern type", pattern, PatternFilter::from_code)?,
+        name: wire.resource_name_filter.as_deref().map(str::to_owned),
+        principal: wire.principal_filter.as_deref().map(str::to_owned),
+        host: wire.host_filter.as_deref().map(str::to_owned),
+        operation: or_any("operation", wire.operation, AclOperation::from_code)?,
+        permission: or_any("permission", wire.permission_type, Permission::from_code)?,
+    })
+}
+
+/// The error of a whole request for each of its items. Only the first few have the message, so that
+/// the response is no larger than the request.
+pub(super) fn repeated(error: &ApiError, count: usize) -> impl Iterator<Item = ApiError> {
+    const MESSAGES_MAX: usize = 100;
+    (0..count).map(|index| match index < MESSAGES_MAX {
+        true => error.clone(),
+        false => ApiError::bare(error.code),
+    })
+}

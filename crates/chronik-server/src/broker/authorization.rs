@@ -1,0 +1,123 @@
+//! Applies this node's authorizer settings and the ACLs of its image to a client.
+//!
+//! Every decision reads the current image, so a changed ACL applies to open connections. Until the
+//! image has reached this process's own registration it may lack ACLs, and only super users are allowed.
+//! Absent: the matching rules (`chronik_controller::acl`), and which request needs what (`api/access.rs`).
+
+use std::time::Duration;
+
+use chronik_controller::MetadataImage;
+use chronik_controller::acl::{
+    AclOperation, Action, Resource, Ruling, authorize, authorize_any_topic_write,
+};
+use chronik_types::{ErrorCode, Principal};
+
+use super::Broker;
+use crate::security::audit::Caller;
+use crate::settings::authorization::SUPER_USERS;
+
+/// How long a request waits for a starting node to load the ACLs.
+const ACL_WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Broker {
+    /// Whether the principal is exempt from ACLs: it is a super user, or there is no authorizer.
+    pub(crate) fn is_unrestricted(&self, principal: &Principal) -> bool {
+        let authorizer = self.config.authorizer.as_ref();
+        authorizer.is_none_or(|config| config.super_users.contains(principal))
+    }
+
+    /// Whether this node can decide the principal's requests, now or after a short wait.
+    pub(crate) async fn wait_for_acls(&self, principal: &Principal) -> bool {
+        if self.is_unrestricted(principal) || self.has_current_acls(&self.image()) {
+            return true;
+        }
+        let mut images = self.image.clone();
+        let loaded = images.wait_for(|image| self.has_current_acls(image));
+        matches!(tokio::time::timeout(ACL_WAIT_MAX, loaded).await, Ok(Ok(_)))
+    }
+
+    /// Whether the caller may perform an operation. For filters and alternatives: a denial is not logged.
+    pub(crate) fn may(
+        &self,
+        caller: Caller<'_>,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.config.authorizer.is_none()
+            || (self.ruling(&self.image(), caller, operation, resource))
+                .is_none_or(Ruling::is_allowed)
+    }
+
+    /// Checks an operation that `request` needs. A denial is counted and goes to the audit log.
+    pub(crate) fn authorize(
+        &self,
+        caller: Caller<'_>,
+        request: &'static str,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        if self.config.authorizer.is_none() {
+            return Ok(());
+        }
+        let image = self.image();
+        match self.ruling(&image, caller, operation, resource) {
+            Some(ruling) if !ruling.is_allowed() => {
+                self.metrics.authorization_denied(request);
+                let action = (operation, resource);
+                self.audit.denied(caller, request, action, ruling);
+                Err(resource.resource_type.denial_code())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether the caller may write to at least one topic.
+    pub(crate) fn may_write_any_topic(&self, caller: Caller<'_>) -> bool {
+        self.config.authorizer.as_ref().is_none_or(|config| {
+            let (image, principal) = (self.image(), caller.principal);
+            (self.is_unrestricted(principal) || self.has_current_acls(&image))
+                && authorize_any_topic_write(config, image.acls(), principal, caller.peer.ip())
+        })
+    }
+
+    /// Warns if ACLs or super users exist while this node has no authorizer to apply them.
+    pub(crate) fn warn_of_unenforced_acls(&self) {
+        let acls = self.image().acls().len();
+        let has_super_users = !self.config.text(SUPER_USERS.name).is_empty();
+        if self.config.authorizer.is_none() && (acls > 0 || has_super_users) {
+            tracing::warn!(
+                event = "acls_not_enforced",
+                acls,
+                "ACLs and super.users have no effect on this node, so every client has full access; set authorizer.class.name"
+            );
+        }
+    }
+
+    /// `None` without an authorizer.
+    fn ruling<'a>(
+        &self,
+        image: &'a MetadataImage,
+        caller: Caller<'_>,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Option<Ruling<'a>> {
+        let action = Action {
+            principal: caller.principal,
+            address: caller.peer.ip(),
+            operation,
+            resource,
+        };
+        let ruling = authorize(self.config.authorizer.as_ref()?, image.acls(), action);
+        let is_final = ruling == Ruling::SuperUser || self.has_current_acls(image);
+        Some(if is_final {
+            ruling
+        } else {
+            Ruling::NoMatchingAcl
+        })
+    }
+
+    /// Whether the image has every ACL that was committed before this process started.
+    fn has_current_acls(&self, image: &MetadataImage) -> bool {
+        self.replicas.broker_epoch(image).is_some()
+    }
+}

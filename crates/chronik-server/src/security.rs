@@ -1,0 +1,3 @@
+//! Who a client is and what it may do.
+
+pub(crate) mod audit;

@@ -1,0 +1,81 @@
+//! The settings of the authorizer.
+
+use chronik_controller::acl::AuthorizerConfig;
+
+use super::node_config::Reader;
+use super::{InvalidSetting, Kind, Setting, plain};
+
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+pub(super) const CLASS_NAME: Setting = plain(
+    "authorizer.class.name",
+    "",
+    Kind::Text,
+    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs; use the same value on every node. Unset, every client has full access.",
+);
+
+pub(crate) const SUPER_USERS: Setting = plain(
+    "super.users",
+    "",
+    Kind::Text,
+    "Principals that may do everything whatever the ACLs say, separated by semicolons, such as User:admin;User:backup.",
+);
+
+pub(super) const ALLOW_EVERYONE: Setting = plain(
+    "allow.everyone.if.no.acl.found",
+    "false",
+    Kind::Bool,
+    "Allow every client to use a resource that no ACL covers.",
+);
+
+/// `None` if authorization is off.
+pub(super) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, InvalidSetting> {
+    let super_users = AuthorizerConfig::parse_super_users(read.text(SUPER_USERS.name));
+    let super_users = super_users.map_err(|entry| {
+        let problem = format!("{entry:?} is not a principal; write User:NAME;User:OTHER");
+        read.invalid(SUPER_USERS.name, &problem)
+    })?;
+    match read.text(CLASS_NAME.name).trim() {
+        "" => Ok(None),
+        STANDARD_AUTHORIZER => Ok(Some(AuthorizerConfig {
+            super_users,
+            allow_everyone_if_no_acl_found: read.text(ALLOW_EVERYONE.name) == "true",
+        })),
+        other => {
+            let problem = format!(
+                "{other:?} is not supported, because Chronik loads no Java classes; use {STANDARD_AUTHORIZER} for Kafka's ACLs"
+            );
+            Err(read.invalid(CLASS_NAME.name, &problem))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{NodeConfig, Source};
+
+    fn resolve(class: &str, super_users: &str) -> Result<Option<AuthorizerConfig>, String> {
+        let given = [(CLASS_NAME, class), (SUPER_USERS, super_users)];
+        let given = given.map(|(row, value)| (row.name.to_owned(), value.to_owned(), Source::File));
+        let config = NodeConfig::resolve(given).map_err(|problems| problems[0].to_string())?;
+        Ok(config.authorizer)
+    }
+
+    #[test]
+    fn super_users_are_split_at_semicolons_only() {
+        let config = resolve(STANDARD_AUTHORIZER, "User:CN=a,O=b; User:c;");
+        let users = config.unwrap().unwrap().super_users;
+        let users: Vec<_> = users.iter().map(ToString::to_string).collect();
+        assert_eq!(users, ["User:CN=a,O=b", "User:c"]);
+        assert_eq!(resolve("", "User:c"), Ok(None));
+    }
+
+    #[test]
+    fn another_authorizer_or_a_malformed_super_user_refuses_the_start() {
+        let other = resolve("kafka.security.authorizer.AclAuthorizer", "").unwrap_err();
+        assert!(other.contains(STANDARD_AUTHORIZER), "{other}");
+        let user = resolve(STANDARD_AUTHORIZER, "admin").unwrap_err();
+        assert!(user.starts_with("super.users (file): \"admin\""), "{user}");
+    }
+}
