@@ -10,8 +10,7 @@ use chronik_types::ErrorCode;
 use tokio::task::JoinSet;
 
 use crate::Failure;
-use crate::batches::{GIVE_UP, connect_early};
-use crate::paced::expect_no_errors;
+use crate::requests::{GIVE_UP, connect_early, expect_no_errors};
 
 /// The topic that is read, with an offset of every group in each partition.
 pub(crate) const TOPIC: &str = "read";

@@ -9,7 +9,7 @@
 //! what the kernel says about them. Absent: nothing of the server is linked in, and nothing here
 //! knows how a node keeps its promises.
 
-mod batches;
+mod bench;
 pub mod chaos;
 mod cli;
 mod cluster;
@@ -17,21 +17,20 @@ mod committed;
 pub mod compare;
 mod disk;
 mod failure;
-mod fill;
 mod image;
 mod judge;
 mod kafka;
+mod latencies;
 mod librdkafka;
 mod load;
 mod machine;
 mod outcome;
-mod paced;
 mod page_cache;
 mod parts;
 mod process;
 mod report;
+mod requests;
 mod setup;
-mod steady;
 mod tools;
 
 pub use failure::Failure;

@@ -1,7 +1,8 @@
 //! Idempotent producers and a reader that keep running while nodes are stopped and restarted.
 //!
 //! The producers keep up to five batches per partition in flight. They resend what is in doubt when
-//! a node dies, so every record ends up acknowledged, and none may be stored twice.
+//! a node dies, so every record ends up acknowledged, and none may be stored twice. These are the clients
+//! of `chronik verify`: the history checker needs every operation, which those of `chronik bench` do not record.
 
 use std::time::Duration;
 

@@ -83,6 +83,13 @@ impl Consumer {
         })
     }
 
+    /// Starts at these offsets, by partition, instead of at 0.
+    pub(crate) fn seek(&mut self, offsets: &[i64]) {
+        for (cursor, offset) in self.cursors.iter_mut().zip(offsets) {
+            cursor.position = *offset;
+        }
+    }
+
     pub(crate) async fn run(
         mut self,
         mut end_offsets: watch::Receiver<EndOffsets>,

@@ -59,6 +59,7 @@ pub(crate) struct Tally {
     read: u64,
     duplicated: u64,
     corrupt: u64,
+    reordered: u64,
 }
 
 impl Tally {
@@ -68,7 +69,10 @@ impl Tally {
             .seen
             .entry((stamp.partition, stamp.producer))
             .or_default();
-        self.duplicated += seen.insert(stamp.number..stamp.number.saturating_add(1));
+        let is_late = seen.0.last().is_some_and(|last| stamp.number < last.end);
+        let repeated = seen.insert(stamp.number..stamp.number.saturating_add(1));
+        self.duplicated += repeated;
+        self.reordered += u64::from(is_late && repeated == 0);
         self.read += 1;
     }
 
@@ -84,6 +88,12 @@ impl Tally {
         self.read += other.read;
         self.duplicated += other.duplicated;
         self.corrupt += other.corrupt;
+        self.reordered += other.reordered;
+    }
+
+    /// The records that came after a later one of their stream.
+    pub(crate) fn reordered(&self) -> u64 {
+        self.reordered
     }
 
     /// Compares a complete pass with what was acknowledged. A record that became corrupt also

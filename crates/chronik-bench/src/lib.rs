@@ -14,6 +14,7 @@ mod consumer;
 mod environment;
 mod failover;
 mod ledger;
+mod load;
 mod local_cluster;
 mod meter;
 mod options;
@@ -24,6 +25,7 @@ mod router;
 mod run;
 
 pub use failover::Fault;
+pub use load::{Checked, Checker, Destination, Load, Written};
 pub use local_cluster::LocalCluster;
 pub use options::{Limit, Options, Workload};
 pub use report::Report;

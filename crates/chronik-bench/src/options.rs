@@ -73,12 +73,16 @@ pub struct Options {
     pub record_size: usize,
     /// The number of distinct keys; with 0, records have no key.
     pub keys: u64,
+    /// Whether records with a key are partitioned like those without one.
+    pub ignore_keys: bool,
     /// The percentage of each value that is zeros; the rest is random.
     pub compressibility: u8,
     /// The compression of batches.
     pub codec: Codec,
     /// The most bytes of a batch with several records, before compression.
     pub batch_size: usize,
+    /// A request takes no further batch once it has this many bytes.
+    pub request_size: usize,
     /// How long a batch waits for more records.
     pub linger: Duration,
     /// The most unanswered Produce requests on a connection.
@@ -89,6 +93,8 @@ pub struct Options {
     pub consumers: u32,
     /// Records per second over all producers; `None` is as fast as possible.
     pub rate: Option<u64>,
+    /// At a fixed rate, this many records of a producer are due at the same time.
+    pub burst: u64,
     /// The time before the measurement.
     pub warmup: Duration,
     /// The length of the measurement.

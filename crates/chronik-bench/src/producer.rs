@@ -28,8 +28,6 @@ use crate::run::Context;
 
 /// The most unacknowledged bytes of a producer, unless its pipeline needs more.
 const BUFFER_BYTES: usize = 32 << 20;
-/// A request takes no further batch beyond this size.
-const REQUEST_BYTES: usize = 4 << 20;
 /// The bytes that a producer creates before it checks for responses.
 const ROUND_BYTES: usize = 1 << 20;
 /// The most bytes that a record adds to its key and value in a batch.
@@ -65,7 +63,10 @@ impl Produced {
 
 pub(crate) struct Producer {
     context: Arc<Context>,
+    /// Its place in the schedule, from 0.
     id: u32,
+    /// Identifies it in its records; differs from `id` where a topic has those of an earlier load.
+    pub(crate) writer: u32,
     router: Router<Results>,
     alarm: Alarm,
     partitions: Vec<Partition>,
@@ -98,6 +99,7 @@ impl Producer {
         let partition = |index| Partition::new(index, options.codec, identity);
         Ok(Self {
             id,
+            writer: id,
             router: Router::connect(target.clone(), options.timeout).await?,
             alarm: Alarm::new().map_err(|error| format!("cannot start a thread: {error}"))?,
             partitions: (0..target.partitions).map(partition).collect(),
@@ -124,7 +126,7 @@ impl Producer {
         let streams = (0..).zip(self.partitions);
         Produced {
             acknowledged: streams
-                .map(|(index, p)| ((index, self.id), p.acknowledged))
+                .map(|(index, p)| ((index, self.writer), p.acknowledged))
                 .collect(),
             end_offsets,
             retried_batches: self.retried_batches,
@@ -171,7 +173,7 @@ impl Producer {
         let request = options
             .batch_size
             .saturating_mul(self.partitions.len())
-            .min(REQUEST_BYTES);
+            .min(options.request_size);
         let bytes = BUFFER_BYTES.max(request * (options.max_in_flight + 1));
         (bytes / options.record_size).max(options.max_in_flight) as u64
     }
@@ -215,10 +217,12 @@ impl Producer {
             let key = (options.keys > 0).then(|| payload::key(self.id, position, options.keys));
             let key = key.as_ref().map(|key| &key[..]);
             let by_key = |key| partition_for_key(key, count as i32).get() as usize;
-            let index = key.map_or(self.sticky, by_key);
+            let index = key
+                .filter(|_| !options.ignore_keys)
+                .map_or(self.sticky, by_key);
             let partition = &mut self.partitions[index];
             let stamp = Stamp {
-                producer: self.id,
+                producer: self.writer,
                 partition: index as u32,
                 number: partition.next_number,
                 due_ns,
@@ -262,7 +266,7 @@ impl Producer {
             if self.router.leader(index) != Some(link) {
                 continue;
             }
-            if bytes >= REQUEST_BYTES {
+            if bytes >= self.context.options.request_size {
                 self.first_in_request = index;
                 break;
             }

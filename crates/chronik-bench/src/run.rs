@@ -55,6 +55,32 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// The run's clock counts from `epoch`.
+    pub(crate) fn new(
+        client: &Client,
+        topic: &str,
+        partitions: i32,
+        options: &Options,
+        epoch: Instant,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            target: Target {
+                client: client.clone(),
+                topic: topic.to_owned(),
+                partitions: partitions.unsigned_abs() as usize,
+                connection: options.client().connection,
+            },
+            payloads: Payloads::new(
+                options.record_size,
+                options.compressibility,
+                options.batch_size,
+            ),
+            options: options.clone(),
+            epoch,
+            producers_stopped: AtomicBool::new(false),
+        })
+    }
+
     /// The run's clock.
     pub(crate) fn now_ns(&self) -> u64 {
         nanos(self.epoch.elapsed())
@@ -77,7 +103,7 @@ impl Context {
         self.producers_stopped.load(Ordering::Relaxed)
     }
 
-    fn meter(&self, now_ns: u64, warmup: Duration) -> Arc<Meter> {
+    pub(crate) fn meter(&self, now_ns: u64, warmup: Duration) -> Arc<Meter> {
         Arc::new(Meter::new(
             now_ns,
             warmup,
@@ -98,22 +124,13 @@ pub async fn run(
     progress: &dyn Fn(Progress),
 ) -> Result<Report, String> {
     options.check(topic.partitions)?;
-    let context = Arc::new(Context {
-        target: Target {
-            client: client.clone(),
-            topic: topic.name.clone(),
-            partitions: topic.partitions.unsigned_abs() as usize,
-            connection: options.client().connection,
-        },
-        payloads: Payloads::new(
-            options.record_size,
-            options.compressibility,
-            options.batch_size,
-        ),
-        options: options.clone(),
-        epoch: Instant::now(),
-        producers_stopped: AtomicBool::new(false),
-    });
+    let context = Context::new(
+        client,
+        &topic.name,
+        topic.partitions,
+        options,
+        Instant::now(),
+    );
     let mut producers = Vec::new();
     for id in 0..options.producers {
         producers.push(Producer::connect(Arc::clone(&context), id).await?);
@@ -164,7 +181,7 @@ impl Run<'_> {
         let context = Arc::clone(&self.context);
         let is_followed = context.options.workload.consumes_while_producing();
         let consumers = match is_followed {
-            true => self.connect_consumers().await?,
+            true => connect_consumers(&self.context).await?,
             false => Vec::new(),
         };
         let begin_ns = context.now_ns();
@@ -281,7 +298,7 @@ impl Run<'_> {
         name: &'static str,
         ends: &watch::Sender<EndOffsets>,
     ) -> Result<(Tally, Arc<Meter>), String> {
-        let consumers = self.connect_consumers().await?;
+        let consumers = connect_consumers(&self.context).await?;
         let meter = self.context.meter(self.context.now_ns(), Duration::ZERO);
         let reading = join_consumers(spawn_consumers(consumers, ends, &meter, Since::Fetch));
         let phase = Phase {
@@ -291,14 +308,6 @@ impl Run<'_> {
         };
         let tally = self.observe(&phase, reading).await?;
         Ok((tally, meter))
-    }
-
-    async fn connect_consumers(&self) -> Result<Vec<Consumer>, String> {
-        let mut consumers = Vec::new();
-        for id in 0..self.context.options.consumers {
-            consumers.push(Consumer::connect(Arc::clone(&self.context), id).await?);
-        }
-        Ok(consumers)
     }
 
     /// Samples the meters and reports progress until `work` ends.
@@ -334,7 +343,7 @@ impl Run<'_> {
 }
 
 /// By partition; waits for leaders that are not ready.
-async fn high_watermarks(target: &Target) -> Result<Vec<i64>, String> {
+pub(crate) async fn high_watermarks(target: &Target) -> Result<Vec<i64>, String> {
     let ids = || (0..target.partitions as i32).map(PartitionId::new);
     let latest: Vec<_> = ids().map(|id| (id, OffsetSpec::Latest)).collect();
     let listed = target.client.list_offsets(&target.topic, &latest).await;
@@ -343,7 +352,11 @@ async fn high_watermarks(target: &Target) -> Result<Vec<i64>, String> {
     Ok(ids().map(end).collect())
 }
 
-async fn produce(producers: Vec<Producer>, begin_ns: u64, meter: &Arc<Meter>) -> Produced {
+pub(crate) async fn produce(
+    producers: Vec<Producer>,
+    begin_ns: u64,
+    meter: &Arc<Meter>,
+) -> Produced {
     let runs = producers
         .into_iter()
         .map(|producer| producer.run(begin_ns, Arc::clone(meter)));
@@ -354,7 +367,15 @@ async fn produce(producers: Vec<Producer>, begin_ns: u64, meter: &Arc<Meter>) ->
     all
 }
 
-fn spawn_consumers(
+pub(crate) async fn connect_consumers(context: &Arc<Context>) -> Result<Vec<Consumer>, String> {
+    let mut consumers = Vec::new();
+    for id in 0..context.options.consumers {
+        consumers.push(Consumer::connect(Arc::clone(context), id).await?);
+    }
+    Ok(consumers)
+}
+
+pub(crate) fn spawn_consumers(
     consumers: Vec<Consumer>,
     ends: &watch::Sender<EndOffsets>,
     meter: &Arc<Meter>,
@@ -364,7 +385,9 @@ fn spawn_consumers(
     consumers.into_iter().map(run).collect()
 }
 
-async fn join_consumers(consumers: JoinSet<Result<Tally, String>>) -> Result<Tally, String> {
+pub(crate) async fn join_consumers(
+    consumers: JoinSet<Result<Tally, String>>,
+) -> Result<Tally, String> {
     let mut all = Tally::default();
     for tally in consumers.join_all().await {
         all.merge(tally?);

@@ -97,6 +97,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-protocol",
             "chronik-client",
             "chronik-verify",
+            "chronik-bench",
             "chronik-testkit",
         ],
     ),

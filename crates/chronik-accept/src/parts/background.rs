@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_bench::Load;
 use chronik_client::{Client, NewTopic, OffsetSpec};
 use chronik_testkit::stats::median;
 use chronik_testkit::{Node, Reserved};
@@ -15,15 +16,13 @@ use chronik_types::PartitionId;
 
 use super::{baseline, interleaved, is_within, millis, times};
 use crate::disk::write_back;
-use crate::fill::Fill;
 use crate::setup::{block_on, progress};
-use crate::steady::Steady;
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, bench};
 
 const TIMES_MAX: u32 = 2;
 
-/// A topic that is deleted from, and one that is overwritten.
-const TOPICS: [(&str, i32); 2] = [("deleted", 6), ("overwritten", 2)];
+/// A topic that is deleted from, and one that is overwritten: name, partitions and producers.
+const TOPICS: [(&str, i32, u32); 2] = [("deleted", 6, 3), ("overwritten", 2, 1)];
 
 /// The node's own histogram of what a window of its journal takes, write and sync.
 const SYNCS: &str = "chronik_journal_sync_seconds";
@@ -40,12 +39,11 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let pairs = size.pick(4, 1);
     // Longer than a segment takes to fill, 4.2 s in the short form: else work comes in it by luck.
     let time = size.pick(Duration::from_secs(15), Duration::from_secs(6));
-    let load = Steady::new(size, &TOPICS)?;
     let folders = (setup.folder("quiet")?, setup.folder("busy")?);
     let (at, at_busy) = (Reserved::new()?, Reserved::new()?);
     let quiet = start_quiet(setup, size, folders.0.path(), &at).await?;
     quiet.pause()?;
-    let busy = start_busy(setup, size, &load, folders.1.path(), &at_busy).await?;
+    let busy = start_busy(setup, size, folders.1.path(), &at_busy).await?;
     busy.pause()?;
     let (mut latencies, mut work) = ([Vec::new(), Vec::new()], [Work::default(); 2]);
     let mut windows = [Vec::new(), Vec::new()];
@@ -53,20 +51,21 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         let node = [&quiet, &busy][kind];
         write_back()?;
         node.resume()?;
-        load.warm(&node.kafka, time / 10).await?;
+        bench::run(connect(node, size, time / 10).await?).await?;
+        let load = connect(node, size, time).await?;
         let (before, metrics) = (Work::of(node).await?, node.metrics()?);
-        let measured = load.start(&node.kafka).await?.finish_after(time).await?;
+        let measured = bench::run(load).await?.produce;
         let done = Work::of(node).await?.since(before);
         let window = node.metrics()?.quantile_since(&metrics, SYNCS, 0.99)?;
         node.pause()?;
-        latencies[kind].push(measured.percentile(size.percentile()));
+        latencies[kind].push(bench::percentile(&measured, size.percentile()));
         windows[kind].push(window);
         work[kind] = work[kind].and(done);
         progress(format_args!(
             "background: {}, p50 {}, p99 {}, journal window p99 {}, {}",
             ["quiet", "busy"][kind],
-            millis(measured.percentile(50)),
-            millis(measured.percentile(99)),
+            millis(bench::percentile(&measured, 50)),
+            millis(bench::percentile(&measured, 99)),
             millis(window),
             done.in_words(),
         ));
@@ -78,7 +77,7 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!(
             "produce latency p{} at {} MB/s beside background work, median of {pairs}",
             size.percentile(),
-            Steady::rate(size) / 1_000_000
+            bench::steady_rate(size) / 1_000_000
         ),
         "at most 2 times that without",
         format!(
@@ -102,6 +101,13 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
+/// The steady load on both topics.
+async fn connect(node: &Node, size: Size, time: Duration) -> Result<Load, Failure> {
+    let to =
+        TOPICS.map(|(name, partitions, producers)| bench::destination(name, partitions, producers));
+    bench::connect(&node.kafka, &to, &bench::steady(size, time)).await
+}
+
 /// A node whose journal has room for everything, with segments that are never full.
 async fn start_quiet(
     setup: &Setup,
@@ -117,9 +123,7 @@ async fn start_quiet(
     let node = setup.node(data, at, &environment).start()?;
     create(&node, |_| Vec::new()).await?;
     // Once the first small file is full, one is written to and the next is made.
-    let first = Fill::new("first", 1, 20_000);
-    first.create(&node.kafka).await?;
-    first.write(&node.kafka).await?;
+    bench::fill(&node.kafka, "first", 1, 20_000).await?;
     until("the journal is not filled", async || {
         tokio::time::sleep(LOOK).await;
         Ok(node.metrics()?.sum("chronik_journal_files_bytes")? > 2 * journal)
@@ -132,7 +136,6 @@ async fn start_quiet(
 async fn start_busy(
     setup: &Setup,
     size: Size,
-    load: &Steady,
     data: &std::path::Path,
     at: &Reserved,
 ) -> Result<Node, Failure> {
@@ -151,7 +154,7 @@ async fn start_busy(
     })
     .await?;
     until("there is no background work", async || {
-        load.warm(&node.kafka, Duration::from_millis(500)).await?;
+        bench::run(connect(&node, size, Duration::from_millis(500)).await?).await?;
         Ok(Work::of(&node).await?.is_everything())
     })
     .await?;
@@ -163,7 +166,7 @@ async fn create(
     configs: impl Fn(&str) -> Vec<(&'static str, String)>,
 ) -> Result<(), Failure> {
     let client = Client::connect(std::slice::from_ref(&node.kafka)).await?;
-    for (name, partitions) in TOPICS {
+    for (name, partitions, _) in TOPICS {
         let configs = configs(name).into_iter();
         let topic = NewTopic {
             name: name.to_owned(),
@@ -200,7 +203,7 @@ struct Work {
 
 impl Work {
     async fn of(node: &Node) -> Result<Self, Failure> {
-        let (topic, partitions) = TOPICS[0];
+        let (topic, partitions, _) = TOPICS[0];
         let earliest = (0..partitions).map(|p| (PartitionId::new(p), OffsetSpec::Earliest));
         let client = Client::connect(std::slice::from_ref(&node.kafka)).await?;
         let starts: BTreeMap<_, _> = client

@@ -7,10 +7,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_bench::{Load, Options, Workload};
 use chronik_client::{Client, Connection, OffsetSpec};
 use chronik_protocol::BatchIter;
 use chronik_testkit::Reserved;
@@ -19,14 +20,11 @@ use chronik_types::PartitionId;
 use tokio::task::JoinSet;
 
 use super::{baseline, interleaved, is_within, mib, millis, times};
-use crate::batches::{FETCH, create_topic, fetch_from};
 use crate::disk::{make_cold, write_back};
-use crate::fill::Fill;
-use crate::paced::{Latencies, expect_no_errors};
 use crate::process::BytesRead;
+use crate::requests::{FETCH, create_topic, expect_no_errors, fetch_from};
 use crate::setup::{block_on, progress};
-use crate::steady::{RECORDS, Steady};
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, bench};
 
 const TIMES_MAX: u32 = 2;
 const READERS: i32 = 8;
@@ -35,8 +33,7 @@ const TAILS: i32 = 4;
 /// Whether there are readers, and the bytes per second at which each of them stops for a while.
 const KINDS: [Option<u64>; 3] = [None, Some(u64::MAX), Some(25_000_000)];
 
-/// How long a fetch at the end of the log waits.
-const MAX_WAIT_MS: i32 = 200;
+const COLD: &str = "cold";
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cold(setup, size))
@@ -48,31 +45,37 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("cold")?;
     let at = Reserved::new()?;
     let node = setup.node(folder.path(), &at, &[]).start()?;
-    let old = Fill::new("cold", READERS, size.pick(4_000_000, 40_000));
-    old.create(&node.kafka).await?;
-    old.write(&node.kafka).await?;
-    progress(format_args!("cold: {} written", mib(old.bytes())));
+    let records = size.pick(4_000_000, 40_000);
+    bench::fill(&node.kafka, COLD, READERS, records).await?;
+    progress(format_args!(
+        "cold: {} written",
+        mib(bench::value_bytes(records))
+    ));
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, "tail", TAILS).await?;
-    let load = Steady::new(size, &[("tail", TAILS)])?;
-    load.warm(&node.kafka, time / 4).await?;
+    bench::run(connect_tails(&node.kafka, size, time / 4).await?).await?;
     let mut latencies = [const { Vec::new() }; KINDS.len()];
     let mut produced = [const { Vec::new() }; KINDS.len()];
     let mut read = [(0, 0); KINDS.len()];
     for kind in interleaved(KINDS.len(), pairs) {
         write_back()?;
+        let load = connect_tails(&node.kafka, size, time).await?;
         let readers = match KINDS[kind] {
-            Some(rate) => Some(Readers::start(&node.kafka, &old, folder.path(), rate).await?),
+            Some(rate) => Some(Readers::start(&node.kafka, folder.path(), rate).await?),
             None => None,
         };
         let before = BytesRead::of(node.pid())?.from_disk;
-        let (written, measured) = measure_tails(&node.kafka, &load, time).await?;
+        let ended = bench::run(load).await?;
+        let written = ended.produce;
+        let measured = ended
+            .consume
+            .ok_or_else(|| Failure::new("no record was consumed"))?;
         if let Some(readers) = readers {
             read[kind].0 += readers.finish()?;
             read[kind].1 += BytesRead::of(node.pid())?.from_disk - before;
         }
-        latencies[kind].push(measured.percentile(size.percentile()));
-        produced[kind].push(written.percentile(size.percentile()));
+        latencies[kind].push(bench::percentile(&measured, size.percentile()));
+        produced[kind].push(bench::percentile(&written, size.percentile()));
         progress(format_args!(
             "cold: {}, p50 {}, p99 {}; produce alone p50 {}, p99 {}",
             [
@@ -80,10 +83,10 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
                 "readers at full speed",
                 "readers at 25 MB/s"
             ][kind],
-            millis(measured.percentile(50)),
-            millis(measured.percentile(99)),
-            millis(written.percentile(50)),
-            millis(written.percentile(99)),
+            millis(bench::percentile(&measured, 50)),
+            millis(bench::percentile(&measured, 99)),
+            millis(bench::percentile(&written, 50)),
+            millis(bench::percentile(&written, 99)),
         ));
     }
     let alone = baseline(&latencies[0]);
@@ -103,7 +106,7 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!(
             "end to end latency p{} at {} MB/s beside {READERS} readers of cold data, median of {pairs}",
             size.percentile(),
-            Steady::rate(size) / 1_000_000
+            bench::steady_rate(size) / 1_000_000
         ),
         "at most 2 times that without",
         said(fast, fast_produced),
@@ -129,62 +132,14 @@ async fn cold(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Runs the load with a consumer at the end of each partition. From when a batch was due: until it
-/// was acknowledged, and until a consumer had it.
-async fn measure_tails(
-    kafka: &str,
-    load: &Steady,
-    time: Duration,
-) -> Result<(Latencies, Latencies), Failure> {
-    let client = Client::connect(&[kafka.to_owned()]).await?;
-    let ends = (0..TAILS).map(|p| (PartitionId::new(p), OffsetSpec::Latest));
-    let ends = client
-        .list_offsets("tail", &ends.collect::<Vec<_>>())
-        .await?;
-    let mut tails = Vec::new();
-    for (partition, end) in ends {
-        let end = end.ok_or_else(|| Failure::new("a partition has no end"))?;
-        let connection = Connection::connect(kafka).await?;
-        tails.push((connection, partition.get(), end.offset.get()));
-    }
-    let running = load.start(kafka).await?;
-    let (begun, stop) = (running.begun, Arc::new(AtomicBool::new(false)));
-    let mut consumers = JoinSet::new();
-    for (connection, partition, end) in tails {
-        let (load, stop) = (load.clone(), Arc::clone(&stop));
-        consumers.spawn(async move {
-            let mut latencies = Vec::new();
-            let mut at = end;
-            loop {
-                let was_over = stop.load(Ordering::Relaxed);
-                let records = fetch(&connection, "tail", partition, at, MAX_WAIT_MS).await?;
-                let now = Instant::now();
-                for (from, next) in batches(&records)? {
-                    let number = (from - end).unsigned_abs() / RECORDS;
-                    let due = load.due(begun, partition.unsigned_abs() as usize, number);
-                    latencies.push(now.saturating_duration_since(due));
-                    at = next;
-                }
-                if was_over && records.is_empty() {
-                    return Ok::<_, Failure>(latencies);
-                }
-            }
-        });
-    }
-    let written = running.finish_after(time).await?;
-    stop.store(true, Ordering::Relaxed);
-    let mut all = Vec::new();
-    while let Some(ended) = consumers.join_next().await {
-        all.extend(ended.map_err(|e| Failure::new(format!("a consumer died: {e}")))??);
-    }
-    match all.len() == written.count() {
-        true => Ok((written, Latencies::new(all)?)),
-        false => Err(Failure::new(format!(
-            "{} batches written, {} consumed",
-            written.count(),
-            all.len()
-        ))),
-    }
+/// The steady load, with a consumer at the end of each partition.
+async fn connect_tails(kafka: &str, size: Size, time: Duration) -> Result<Load, Failure> {
+    let options = Options {
+        workload: Workload::EndToEnd,
+        consumers: TAILS.unsigned_abs(),
+        ..bench::steady(size, time)
+    };
+    bench::connect(kafka, &[bench::destination("tail", TAILS, 4)], &options).await
 }
 
 /// Clients that read everything, again and again. They end when this is dropped.
@@ -194,17 +149,23 @@ struct Readers {
 }
 
 impl Readers {
-    async fn start(kafka: &str, old: &Fill, data: &Path, rate: u64) -> Result<Self, Failure> {
+    async fn start(kafka: &str, data: &Path, rate: u64) -> Result<Self, Failure> {
         let read = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
-        for partition in 0..old.partitions {
+        let latest: Vec<_> = (0..READERS)
+            .map(|p| (PartitionId::new(p), OffsetSpec::Latest))
+            .collect();
+        let client = Client::connect(&[kafka.to_owned()]).await?;
+        for (partition, end) in client.list_offsets(COLD, &latest).await? {
+            let end = end.map(|end| end.offset.get()).filter(|end| *end > 0);
+            let end = end.ok_or_else(|| Failure::new(format!("{COLD}-{partition} is empty")))?;
             let connection = Connection::connect(kafka).await?;
-            let files = data.join(format!("{}-{partition}", old.topic));
+            let files = data.join(format!("{COLD}-{partition}"));
             make_cold(&files)?;
             tasks.spawn(read_again(
                 connection,
-                old.clone(),
-                partition,
+                partition.get(),
+                end,
                 files,
                 Arc::clone(&read),
                 rate,
@@ -224,36 +185,31 @@ impl Readers {
 
 async fn read_again(
     connection: Connection,
-    old: Fill,
     partition: i32,
+    end: i64,
     files: PathBuf,
     read: Arc<AtomicU64>,
     rate: u64,
 ) -> Result<(), Failure> {
-    let end = i64::try_from(old.per_partition).unwrap_or(i64::MAX);
     let mut next = tokio::time::Instant::now();
     loop {
         let mut at = 0;
         while at < end {
-            let records = fetch(&connection, &old.topic, partition, at, 0).await?;
+            let records = fetch(&connection, partition, at).await?;
             read.fetch_add(records.len() as u64, Ordering::Relaxed);
             next += Duration::from_secs_f64(records.len() as f64 / rate as f64);
             tokio::time::sleep_until(next).await;
-            let last = batches(&records)?.last().map(|(_, next)| *next);
+            let last = BatchIter::new(&records).last().transpose();
+            let last = last.map_err(|e| Failure::new(format!("a batch is corrupt: {e}")))?;
+            let last = last.map(|(_, header)| header.next_offset());
             at = last.ok_or_else(|| Failure::new(format!("nothing at offset {at}")))?;
         }
         make_cold(&files)?;
     }
 }
 
-async fn fetch(
-    connection: &Connection,
-    topic: &str,
-    partition: i32,
-    at: i64,
-    max_wait_ms: i32,
-) -> Result<Bytes, Failure> {
-    let request = fetch_from(topic, partition, at, max_wait_ms);
+async fn fetch(connection: &Connection, partition: i32, at: i64) -> Result<Bytes, Failure> {
+    let request = fetch_from(COLD, partition, at, 0);
     let response = connection.call(&request, FETCH).await?;
     expect_no_errors(&response)?;
     let mut partitions = response.responses.into_iter().flat_map(|t| t.partitions);
@@ -261,13 +217,4 @@ async fn fetch(
         .next()
         .and_then(|p| p.records)
         .unwrap_or_default())
-}
-
-/// First offset and next offset of each batch.
-fn batches(records: &Bytes) -> Result<Vec<(i64, i64)>, Failure> {
-    let headers = BatchIter::new(records);
-    let offsets = headers.map(|batch| batch.map(|(_, h)| (h.base_offset, h.next_offset())));
-    offsets
-        .collect::<Result<_, _>>()
-        .map_err(|e| Failure::new(format!("a batch is damaged: {e}")))
 }

@@ -7,21 +7,17 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use chronik_client::{
-    Client, ConfigChange, NewTopic, OffsetSpec, Producer, ProducerOptions, ProducerRecord,
-};
+use chronik_bench::Options;
+use chronik_client::{Client, ConfigChange, NewTopic};
 use chronik_testkit::stats::median;
 use chronik_testkit::{Metrics, Node, Reserved};
-use chronik_types::PartitionId;
-use chronik_verify::content::{content, now};
 
 use super::mib;
 use crate::disk::files;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, bench};
 
-const VALUE_BYTES: usize = 1024;
 const SEGMENT_BYTES: u64 = 100 << 20;
 
 /// How long a compaction may take, and between two looks whether it has ended.
@@ -81,7 +77,7 @@ async fn compaction(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Writes one partition; a key comes again after all others have come.
+/// Writes one partition; each record has one of the keys, chosen uniformly.
 async fn write(
     kafka: &str,
     topic: &str,
@@ -97,30 +93,14 @@ async fn write(
         ..NewTopic::default()
     };
     client.create_topic(&new).await?;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let partition = PartitionId::new(0);
-    for number in 0..records {
-        let record = ProducerRecord {
-            timestamp: now(),
-            key: Some((number % keys).to_be_bytes().to_vec().into()),
-            value: Some(content(0, number, VALUE_BYTES).into()),
-            ..ProducerRecord::default()
-        };
-        producer.send(topic, Some(partition), record).await?;
-    }
-    producer.flush().await;
-    let ends = client
-        .list_offsets(topic, &[(partition, OffsetSpec::Latest)])
-        .await?;
-    let end = ends
-        .get(&partition)
-        .copied()
-        .flatten()
-        .map(|end| end.offset.get());
-    match end == i64::try_from(records).ok() {
-        true => Ok(()),
-        false => Err(Failure::new(format!("{records} records end at {end:?}"))),
-    }
+    let options = Options {
+        keys,
+        batch_size: 64 << 10,
+        ..bench::flat_out(records)
+    };
+    bench::write(kafka, &[bench::destination(topic, 1, 1)], &options)
+        .await
+        .map(drop)
 }
 
 /// What a compaction did.

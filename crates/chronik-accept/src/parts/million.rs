@@ -1,17 +1,21 @@
 //! Many records of 1 KiB with acks=all, and every byte of them read back by two clients that share
 //! no code: ours, and librdkafka's kcat.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use chronik_bench::{Checked, Written};
+use chronik_client::Connection;
 use chronik_testkit::Reserved;
 
-use crate::fill::{Fill, Reading, VALUE_BYTES};
 use crate::process::Cpu;
+use crate::requests::create_topic;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, bench, tools};
 
+const TOPIC: &str = "million";
 const PARTITIONS: i32 = 16;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -22,112 +26,132 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
     let folder = setup.folder("million")?;
     let at = Reserved::new()?;
     let node = setup.node(folder.path(), &at, &[]).start()?;
-    let fill = Fill::new("million", PARTITIONS, records);
-    fill.create(&node.kafka).await?;
+    create_topic(&Connection::connect(&node.kafka).await?, TOPIC, PARTITIONS).await?;
+    let to = [bench::destination(TOPIC, PARTITIONS, 2)];
+    let load = bench::connect(&node.kafka, &to, &bench::flat_out(records)).await?;
     let mut outcome = Outcome::default();
     let before = Cpu::of(node.pid())?;
-    let taken = fill.write(&node.kafka).await?;
+    let written = bench::run(load).await?;
     let used = Cpu::of(node.pid())?.since(&before);
-    progress(format_args!("million: {} written", fill.records()));
-    let rate = |count: u64, seconds: f64| {
-        let megabytes = count as f64 * VALUE_BYTES as f64 / 1e6;
-        let cpu = used.as_secs_f64() / (megabytes / 1e3);
-        (count as f64 / seconds, megabytes / seconds, cpu)
-    };
-    let (per_second, megabytes, cpu) = rate(fill.records(), taken.as_secs_f64());
+    progress(format_args!("million: {records} written"));
+    let (per_second, megabytes) = (
+        written.produce.records_per_second,
+        written.produce.mb_per_second,
+    );
+    let cpu = used.as_secs_f64() * 1e9 / bench::value_bytes(records) as f64;
     outcome.figure(
         format!("produce, acks=all, {PARTITIONS} partitions, batches of 128 KiB"),
         format!("{per_second:.0} records/s, {megabytes:.0} MB/s, {cpu:.2} CPU-s/GB of the node"),
     );
     let begun = Instant::now();
-    let ours = fill.read(&node.kafka).await?;
+    let ours = written.read_back().await.map_err(Failure::new)?;
     let taken = begun.elapsed().as_secs_f64();
-    judge(&mut outcome, "our client", &fill, &ours);
-    let per_second = ours.records() as f64 / taken;
+    judge(&mut outcome, "our client", records, &ours);
+    let per_second = ours.counts.read as f64 / taken;
     outcome.figure(
         "the same, reading and checking every byte",
         format!("{per_second:.0} records/s"),
     );
     match tools::is_there("kcat", "-V") {
-        true => judge(&mut outcome, "kcat", &fill, &kcat(&node.kafka, &fill)?),
+        true => judge(&mut outcome, "kcat", records, &kcat(&node.kafka, &written)?),
         false => outcome.skip(setup, "million with kcat", "kcat is not installed")?,
     }
     node.terminate()?;
     Ok(outcome)
 }
 
-fn judge(outcome: &mut Outcome, client: &str, fill: &Fill, reading: &Reading) {
+fn judge(outcome: &mut Outcome, client: &str, records: u64, checked: &Checked) {
     outcome.judge(
-        format!(
-            "{} records of 1 KiB read back with {client}",
-            fill.records()
-        ),
+        format!("{records} records of 1 KiB read back with {client}"),
         "complete, in order, every byte",
-        format!("{} records", reading.records()),
-        reading.is_complete(fill),
+        match checked.is_exact() {
+            true => format!("{} records", checked.counts.read),
+            false => format!("{checked:?}"),
+        },
+        checked.is_exact() && checked.counts.read == records,
     );
 }
 
 /// Reads the topic with kcat, which prints each record behind a line of its own.
-fn kcat(kafka: &str, fill: &Fill) -> Result<Reading, Failure> {
+fn kcat(kafka: &str, written: &Written) -> Result<Checked, Failure> {
     let mut child = Command::new("kcat")
         .args(["-b", kafka, "-C", "-e", "-q", "-o", "beginning"])
-        .args(["-t", &fill.topic, "-f", "%p %o %S\n%s"])
+        .args(["-t", TOPIC, "-f", "%p %o %S\n%s"])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
         .spawn()
         .map_err(Failure::io("kcat"))?;
     let stdout = child.stdout.take().expect("standard output is piped");
-    let reading = parse(BufReader::with_capacity(1 << 20, stdout), fill.partitions);
+    let mut checker = written.checker();
+    let output = BufReader::with_capacity(1 << 20, stdout);
+    let reading = parse(output, |partition, value| {
+        checker.check(partition, None, value)
+    });
     // After a failure it still writes; nobody reads on.
     if reading.is_err() {
         let _ = child.kill();
     }
     let status = child.wait().map_err(Failure::io("kcat"))?;
-    let reading = reading?;
+    reading?;
     match status.success() {
-        true => Ok(reading),
+        true => Ok(checker.finish()),
         false => Err(Failure::new(format!("kcat ended with {status}"))),
     }
 }
 
-fn parse(mut output: impl BufRead, partitions: i32) -> Result<Reading, Failure> {
-    let mut reading = Reading::new(partitions);
+/// Passes on each record's partition and value. The offsets of a partition must count up from 0.
+fn parse(mut output: impl BufRead, mut record: impl FnMut(u32, &[u8])) -> Result<(), Failure> {
+    let mut next_offsets = BTreeMap::new();
     let (mut line, mut value) = (String::new(), Vec::new());
     loop {
         line.clear();
         let read = output.read_line(&mut line);
         if read.map_err(Failure::io("kcat's output"))? == 0 {
-            return Ok(reading);
+            return Ok(());
         }
-        let numbers: Vec<i64> = line.split_whitespace().flat_map(str::parse).collect();
+        let numbers: Vec<u32> = line.split_whitespace().flat_map(str::parse).collect();
         let &[partition, offset, bytes] = numbers.as_slice() else {
             return Err(Failure::new(format!("kcat prints {line:?}")));
         };
-        value.resize(usize::try_from(bytes).unwrap_or(0), 0);
+        value.resize(bytes as usize, 0);
         output
             .read_exact(&mut value)
             .map_err(Failure::io("kcat's output"))?;
-        reading.take(i32::try_from(partition).unwrap_or(-1), offset, &value)?;
+        let next = next_offsets.entry(partition).or_insert(0);
+        if offset != *next {
+            return Err(Failure::new(format!(
+                "kcat prints {line:?} where offset {next} is due"
+            )));
+        }
+        *next += 1;
+        record(partition, &value);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_verify::content::content;
 
     #[test]
     fn kcats_output_is_read_record_by_record_whatever_bytes_they_hold() {
-        let mut output = Vec::new();
-        for (partition, number) in [(0, 0), (1, 0), (0, 1)] {
-            output.extend(format!("{partition} {number} {VALUE_BYTES}\n").bytes());
-            output.extend(content(partition, number, VALUE_BYTES));
-        }
-        assert_eq!(parse(&output[..], 2).map(|r| r.records()), Ok(3));
-        assert!(parse(&output[..output.len() - 1], 2).is_err(), "cut short");
-        let behind = parse(&output[..], 1);
-        assert!(behind.is_err(), "there is no second partition");
+        let output = b"0 0 2\na\n1 0 1\n\xff0 1 3\n1 1";
+        let mut read = Vec::new();
+        parse(&output[..], |partition, value| {
+            read.push((partition, value.to_vec()))
+        })
+        .unwrap();
+        assert_eq!(
+            read,
+            [(0, b"a\n".to_vec()), (1, vec![0xff]), (0, b"1 1".to_vec())]
+        );
+        assert!(
+            parse(&output[..output.len() - 1], |_, _| {}).is_err(),
+            "cut short"
+        );
+        assert!(
+            parse(&b"0 0 1\na0 2 1\nb"[..], |_, _| {}).is_err(),
+            "an offset is missing"
+        );
     }
 }

@@ -5,6 +5,8 @@
 //! `__consumer_offsets` one client is there before the node, tries to connect every millisecond, and
 //! asks for all offsets of one group until they are what was committed.
 
+mod commit_load;
+
 use std::time::{Duration, Instant};
 
 use chronik_client::{Client, Connection};
@@ -12,13 +14,11 @@ use chronik_testkit::stats::median;
 use chronik_testkit::{Node, Reserved};
 
 use super::{is_within, mib, millis};
-use crate::batches::create_topic;
 use crate::committed::{
-    COMMIT, PARTITIONS, SHARDS, TOPIC, commit, commit_all, count_right, one_of_each_shard,
-    until_right,
+    PARTITIONS, SHARDS, TOPIC, commit, commit_all, count_right, one_of_each_shard, until_right,
 };
-use crate::paced::{Pace, Paced};
 use crate::process::resident_bytes;
+use crate::requests::create_topic;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
@@ -102,20 +102,15 @@ async fn commits(
         size.pick(5, 1),
         size.pick(Duration::from_secs(10), Duration::from_secs(2)),
     );
-    let pace = Pace {
-        every: Duration::from_secs(1) / COMMITS_PER_SECOND,
-        connections: 8,
-    };
-    let one = move |number: u64| {
-        let group = (number % u64::from(groups.unsigned_abs())) as i32;
+    let one = move |number: u32| {
+        let group = (number % groups.unsigned_abs()) as i32;
         commit(group, [(number % 100) as i32])
     };
     let percent = size.percentile();
     let mut measured = Vec::new();
     for _ in 0..times {
         let before = node.metrics()?;
-        let running = Paced::start(&node.kafka, COMMIT, pace, one).await?;
-        let latencies = running.finish_after(time).await?;
+        let latencies = commit_load::measure(&node.kafka, COMMITS_PER_SECOND, time, one).await?;
         let after = node.metrics()?;
         let share = percent as f64 / 100.0;
         let window = after.quantile_since(&before, "chronik_journal_sync_seconds", share)?;

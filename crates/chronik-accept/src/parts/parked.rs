@@ -8,10 +8,10 @@ use chronik_testkit::{Node, Reserved};
 use tokio::task::JoinSet;
 
 use super::millis;
-use crate::batches::{
+use crate::process::Cpu;
+use crate::requests::{
     FETCH, PRODUCE, batch_of_one, check_produced, create_topic, fetch_request, produce_request,
 };
-use crate::process::Cpu;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, tools};
 

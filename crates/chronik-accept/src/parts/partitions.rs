@@ -7,19 +7,18 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use chronik_client::Connection;
-use chronik_protocol::generated::ProduceRequest;
+use chronik_bench::{Destination, Limit};
+use chronik_client::{Client, Connection, OffsetSpec};
 use chronik_testkit::stats::median;
 use chronik_testkit::{Node, Reserved};
+use chronik_types::{Offset, PartitionId};
 
 use super::{interleaved, mib, millis};
-use crate::batches::{PRODUCE, batch, create_topic, produce_to};
 use crate::disk::write_back;
-use crate::paced::{Pace, Paced};
 use crate::process::{Cpu, resident_bytes};
+use crate::requests::create_topic;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, SLACK, Setup, Size, tools};
+use crate::{Failure, Outcome, SLACK, Setup, Size, bench, tools};
 
 const CREATE_MAX: Duration = Duration::from_millis(400);
 const IDLE_BYTES_MAX: u64 = 10_000_000;
@@ -29,7 +28,8 @@ const TIMES_MAX: f64 = 3.0;
 const THOUSAND: i32 = 1000;
 /// Batches of a request.
 const SPREAD: i32 = 10;
-const CONNECTIONS: usize = 4;
+/// Records of a batch.
+const BATCH_RECORDS: usize = 4;
 
 /// What a node does a moment after a load belongs to it.
 const AFTERWARDS: Duration = Duration::from_millis(500);
@@ -59,18 +59,21 @@ async fn partitions(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     many.pause()?;
 
     let pairs = size.pick(4, 1);
-    let batch = batch(0..4, 1000, false)?;
+    // Both loads have as many producers as there are large topics.
+    let to_few = [bench::destination("few", SPREAD, topics.unsigned_abs())];
+    let to_many = (0..topics).map(|topic| bench::destination(&name(topic), THOUSAND, 1));
+    let to_many: Vec<_> = to_many.collect();
     let mut costs = [Vec::new(), Vec::new()];
     for kind in interleaved(2, pairs) {
-        let (node, topics) = [(&few, 0), (&many, topics)][kind];
+        let (node, to) = [(&few, &to_few[..]), (&many, &to_many[..])][kind];
         write_back()?;
         node.resume()?;
-        let cost = cost(node, size, topics, &batch).await?;
+        let cost = cost(node, size, to).await?;
         node.pause()?;
         costs[kind].push(cost);
         progress(format_args!(
             "partitions: {} of them, {} of CPU per GB",
-            (topics * THOUSAND).max(SPREAD),
+            partition_count(to),
             millis(cost)
         ));
     }
@@ -162,54 +165,47 @@ fn name(topic: i32) -> String {
     format!("many-{topic}")
 }
 
-/// CPU that a node uses for a GB of a load over all partitions of so many topics, or the few.
-async fn cost(node: &Node, size: Size, topics: i32, batch: &Bytes) -> Result<Duration, Failure> {
+fn partition_count(to: &[Destination]) -> u64 {
+    to.iter()
+        .map(|to| u64::from(to.partitions.unsigned_abs()))
+        .sum()
+}
+
+/// The CPU time that a node uses for a GB of a load over all partitions of some topics.
+async fn cost(node: &Node, size: Size, to: &[Destination]) -> Result<Duration, Failure> {
     let time = size.pick(Duration::from_secs(10), Duration::from_secs(2));
-    let request_bytes = batch.len() * SPREAD.unsigned_abs() as usize;
-    let pace = Pace::of_bytes(rate(size), request_bytes, CONNECTIONS);
-    let load = |batch: Bytes| move |number| spread(number, topics, &batch);
+    let batches = SPREAD.unsigned_abs() as usize;
+    let options = |limit| bench::fixed_rate(rate(size), batches, BATCH_RECORDS, limit);
     // Each partition has its files before counting begins.
-    let warm = Paced::start(&node.kafka, PRODUCE, pace, load(batch.clone())).await?;
-    let round = pace.every * (topics * THOUSAND / SPREAD).unsigned_abs();
-    warm.finish_after(round + AFTERWARDS).await?;
+    let two_rounds = Limit::Records(2 * partition_count(to) * BATCH_RECORDS as u64);
+    bench::write(&node.kafka, to, &options(two_rounds)).await?;
+    check_all_written(node, to).await?;
+    let load = bench::connect(&node.kafka, to, &options(Limit::Duration(time))).await?;
+    tokio::time::sleep(AFTERWARDS).await;
     let before = Cpu::of(node.pid())?;
-    let running = Paced::start(&node.kafka, PRODUCE, pace, load(batch.clone())).await?;
-    let written = running.finish_after(time).await?.count() * request_bytes;
+    let written = bench::value_bytes(bench::run(load).await?.produce.records);
     tokio::time::sleep(AFTERWARDS).await;
     let used = Cpu::of(node.pid())?.since(&before);
     Ok(used.mul_f64(1e9 / written as f64))
 }
 
-/// Ten partitions of one topic after the other, then the next ten of each.
-fn spread(number: u64, topics: i32, batch: &Bytes) -> ProduceRequest {
-    let of_ten = |first: i32| (first..first + SPREAD).map(|at| (at, batch.clone()));
-    if topics == 0 {
-        return produce_to("few", of_ten(0));
-    }
-    let tens = u64::from((THOUSAND / SPREAD).unsigned_abs());
-    let (round, topic) = (
-        number / u64::from(topics.unsigned_abs()),
-        number % u64::from(topics.unsigned_abs()),
-    );
-    produce_to(&name(topic as i32), of_ten((round % tens) as i32 * SPREAD))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_load_over_many_partitions_leaves_none_out() {
-        let mut written: Vec<_> = (0..300)
-            .flat_map(|number| spread(number, 3, &Bytes::new()).topic_data)
-            .flat_map(|topic| {
-                let name = topic.name.to_string();
-                let partitions = topic.partition_data.into_iter();
-                partitions.map(move |partition| (name.clone(), partition.index))
-            })
+/// A load that left partitions out would cost too little.
+async fn check_all_written(node: &Node, to: &[Destination]) -> Result<(), Failure> {
+    let client = Client::connect(std::slice::from_ref(&node.kafka)).await?;
+    for Destination {
+        topic, partitions, ..
+    } in to
+    {
+        let latest: Vec<_> = (0..*partitions)
+            .map(|p| (PartitionId::new(p), OffsetSpec::Latest))
             .collect();
-        written.sort();
-        written.dedup();
-        assert_eq!(written.len(), 3000);
+        for (partition, end) in client.list_offsets(topic, &latest).await? {
+            if end.is_none_or(|end| end.offset == Offset::ZERO) {
+                return Err(Failure::new(format!(
+                    "the load leaves out {topic}-{partition}"
+                )));
+            }
+        }
     }
+    Ok(())
 }

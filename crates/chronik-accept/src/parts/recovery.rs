@@ -7,10 +7,9 @@ use chronik_testkit::Reserved;
 
 use super::{mib, millis};
 use crate::disk::{drop_caches, size_of};
-use crate::fill::Fill;
 use crate::process::BytesRead;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, bench};
 
 /// Bytes that a start may read with 16 MB that are not checkpointed.
 const READ_MAX: u64 = 64_000_000;
@@ -24,16 +23,19 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("recovery")?;
     let at = Reserved::new()?;
     // Of 1,024 bytes each: 1 GB, then 16 MB.
-    let old = Fill::new("old", PARTITIONS, size.pick(976_563, 97_657));
-    let new = old.then(size.pick(15_625, 7_813));
+    let (old, new) = size.pick((976_563, 15_625), (97_657, 7_813));
     let node = setup.node(folder.path(), &at, &[]).start()?;
-    old.create(&node.kafka).await?;
-    old.write(&node.kafka).await?;
-    progress(format_args!("recovery: {} written", mib(old.bytes())));
+    let earlier = bench::fill(&node.kafka, "old", PARTITIONS, old).await?;
+    progress(format_args!(
+        "recovery: {} written",
+        mib(bench::value_bytes(old))
+    ));
     // A clean stop checkpoints everything.
     node.terminate()?;
     let node = setup.node(folder.path(), &at, &[]).start()?;
-    new.write(&node.kafka).await?;
+    let to = [bench::destination("old", PARTITIONS, 2)];
+    let load = bench::connect(&node.kafka, &to, &bench::flat_out(new)).await?;
+    let written = bench::run(load.after(earlier)).await?;
     let lag = node.metrics()?.sum("chronik_checkpoint_lag_bytes")?;
     node.kill()?;
     let cold = drop_caches();
@@ -44,13 +46,13 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let taken = begun.elapsed();
     let read = BytesRead::of(node.pid())?;
     let most = read.by_calls.max(read.from_disk);
-    let reading = new.read(&node.kafka).await?;
+    let checked = written.read_back().await.map_err(Failure::new)?;
     node.kill()?;
     let mut outcome = Outcome::default();
     outcome.judge(
         format!(
             "bytes read by a start after `kill -9`, log of {}, {} not checkpointed",
-            mib(old.bytes() + new.bytes()),
+            mib(bench::value_bytes(old + new)),
             mib(lag)
         ),
         "less than 64 MB",
@@ -65,12 +67,8 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     outcome.judge(
         "records readable after that start",
         "all",
-        format!(
-            "{} of {}",
-            reading.records(),
-            (old.records() + new.records())
-        ),
-        reading.is_complete(&new),
+        format!("{} of {}", checked.counts.read, old + new),
+        checked.is_exact() && checked.counts.read == old + new,
     );
     outcome.figure("the same start, to ready", millis(taken));
     outcome.figure("data directory", mib(size_of(folder.path())));

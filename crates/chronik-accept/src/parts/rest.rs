@@ -6,10 +6,9 @@ use chronik_testkit::Reserved;
 use chronik_testkit::stats::median;
 
 use super::mib;
-use crate::fill::Fill;
 use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, SLACK, Setup, Size};
+use crate::{Failure, Outcome, SLACK, Setup, Size, bench};
 
 const EMPTY_MAX: u64 = 20 << 20;
 const FILLED_MAX: u64 = 32 << 20;
@@ -42,9 +41,8 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("rest")?;
     let at = Reserved::new()?;
     let node = setup.node(folder.path(), &at, &[]).start()?;
-    let fill = Fill::new("million", 16, size.pick(1_000_000, 20_000));
-    fill.create(&node.kafka).await?;
-    fill.write(&node.kafka).await?;
+    let records = size.pick(1_000_000, 20_000);
+    bench::fill(&node.kafka, "million", 16, records).await?;
     node.terminate()?;
     let mut filled = Vec::new();
     for time in 1..=times {
@@ -53,10 +51,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let filled = median(&mut filled);
     outcome.judge(
-        format!(
-            "the same with {} records of 1 KiB, after a restart",
-            fill.records()
-        ),
+        format!("the same with {records} records of 1 KiB, after a restart"),
         "below 32 MiB",
         mib(filled),
         filled < FILLED_MAX * slack,

@@ -4,16 +4,17 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use chronik_client::Connection;
 use chronik_testkit::Reserved;
 use chronik_testkit::stats::median;
 use chronik_types::ErrorCode;
 
 use super::{mib, millis};
-use crate::batches::{GIVE_UP, PAUSE, PRODUCE, batch_of_one, connect_early, produce_request};
-use crate::fill::Fill;
+use crate::requests::{
+    GIVE_UP, PAUSE, PRODUCE, batch_of_one, connect_early, create_topic, produce_request,
+};
 use crate::setup::{block_on, progress};
-use crate::steady::Steady;
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, bench};
 
 const START_MAX: Duration = Duration::from_secs(2);
 const LAG_MAX: u64 = 128 << 20;
@@ -32,27 +33,35 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("restart")?;
     let at = Reserved::new()?;
     let mut node = setup.node(folder.path(), &at, &[]).start()?;
-    let old = Fill::new("old", PARTITIONS, size.pick(9_765_625, 40_000));
-    old.create(&node.kafka).await?;
-    old.write(&node.kafka).await?;
-    progress(format_args!("restart: {} written", mib(old.bytes())));
-    let new = Fill::new("new", PARTITIONS, 0);
-    new.create(&node.kafka).await?;
-    let load = Steady::new(size, &[("new", PARTITIONS)])?;
+    let records = size.pick(9_765_625, 40_000);
+    bench::fill(&node.kafka, "old", PARTITIONS, records).await?;
+    let old_bytes = bench::value_bytes(records);
+    progress(format_args!("restart: {} written", mib(old_bytes)));
+    create_topic(&Connection::connect(&node.kafka).await?, "new", PARTITIONS).await?;
+    let to = [bench::destination("new", PARTITIONS, 4)];
     let record = batch_of_one(0, 1024)?;
     // Writing as fast as possible leaves more behind than the load that is looked at.
-    load.warm(&node.kafka, time / 2).await?;
+    bench::write(&node.kafka, &to, &bench::steady(size, time / 2)).await?;
     let (mut taken, mut lags) = (Vec::new(), Vec::new());
     for time_of in 1..=times {
-        let running = load.start(&node.kafka).await?;
-        let begun = Instant::now();
-        // Not always at the same point of a checkpoint, which comes every three seconds.
-        while begun.elapsed() < time + time_of * time / 13 {
-            lags.push(node.metrics()?.sum("chronik_checkpoint_lag_bytes")?);
-            tokio::time::sleep(LOOK).await;
+        let load = bench::connect(&node.kafka, &to, &bench::steady(size, GIVE_UP)).await?;
+        let kill = async {
+            let begun = Instant::now();
+            // Not always at the same point of a checkpoint, which comes every three seconds.
+            while begun.elapsed() < time + time_of * time / 13 {
+                lags.push(node.metrics()?.sum("chronik_checkpoint_lag_bytes")?);
+                tokio::time::sleep(LOOK).await;
+            }
+            node.kill()?;
+            Ok::<_, Failure>(())
+        };
+        tokio::select! {
+            ended = bench::run(load) => {
+                ended?;
+                return Err(Failure::new("the load ended before the kill"));
+            }
+            killed = kill => killed?,
         }
-        node.kill()?;
-        drop(running);
         let begun = Instant::now();
         node = setup.node(folder.path(), &at, &[]).spawn()?;
         first_acknowledged(&at.address.to_string(), record.clone(), begun).await?;
@@ -71,8 +80,8 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     outcome.judge(
         format!(
             "start to first acknowledged produce after `kill -9` at {} MB/s with a log of {}, worst of {times}",
-            Steady::rate(size) / 1_000_000,
-            mib(old.bytes())
+            bench::steady_rate(size) / 1_000_000,
+            mib(old_bytes)
         ),
         "below 2 s",
         format!("{}, median {}", millis(worst), millis(middle)),

@@ -8,7 +8,7 @@ use chronik_testkit::Reserved;
 use chronik_testkit::stats::median;
 
 use super::millis;
-use crate::batches::{
+use crate::requests::{
     PRODUCE, batch_of_one, check_produced, connect_early, create_topic, produce_request,
 };
 use crate::setup::{block_on, progress};

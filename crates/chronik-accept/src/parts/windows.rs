@@ -1,21 +1,20 @@
 //! One `fdatasync` per commit window, whatever the number of partitions: what `strace` sees on the
 //! journal is compared with the windows the node counts itself.
 
-use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use chronik_bench::{Load, Options};
 use chronik_client::Connection;
 use chronik_testkit::Reserved;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::task::JoinSet;
 
-use crate::batches::{PRODUCE, batch_of_one, check_produced, create_topic, produce_request};
+use crate::requests::create_topic;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, bench, tools};
 
-const CONNECTIONS: u64 = 8;
+const CONNECTIONS: u32 = 8;
 /// Requests under way on each connection.
 const PIPELINE: usize = 8;
 const VALUE_BYTES: usize = 200;
@@ -76,17 +75,14 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, "counted", partitions).await?;
     // Every partition has its files before counting begins.
-    load(
-        &node.kafka,
-        partitions,
-        2 * partitions.unsigned_abs() as u64,
-    )
-    .await?;
+    let warm_up = u64::from(CONNECTIONS * partitions.unsigned_abs());
+    bench::run(connect(&node.kafka, partitions, warm_up).await?).await?;
+    let load = connect(&node.kafka, partitions, requests).await?;
     let trace = folder.path().join("trace");
     let strace = Strace::attach(node.pid(), &trace)?;
     let windows = || node.metrics()?.sum("chronik_journal_windows");
     let before = windows()?;
-    load(&node.kafka, partitions, requests).await?;
+    bench::run(load).await?;
     let after = windows()?;
     strace.detach()?;
     let trace = std::fs::read(&trace).map_err(Failure::io("the trace"))?;
@@ -100,48 +96,18 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     })
 }
 
-/// Sends requests of one small batch each over several connections, round and round the partitions.
-async fn load(kafka: &str, partitions: i32, requests: u64) -> Result<(), Failure> {
-    let mut connections = JoinSet::new();
-    for one in 0..CONNECTIONS {
-        let connection = Connection::connect(kafka).await?;
-        let share: Vec<u64> = (one..requests).step_by(CONNECTIONS as usize).collect();
-        connections.spawn(send_all(connection, partitions, share));
-    }
-    while let Some(ended) = connections.join_next().await {
-        ended.map_err(|e| Failure::new(format!("a client died: {e}")))??;
-    }
-    Ok(())
-}
-
-async fn send_all(
-    connection: Connection,
-    partitions: i32,
-    numbers: Vec<u64>,
-) -> Result<(), Failure> {
-    let mut waiting = VecDeque::new();
-    for number in numbers {
-        if waiting.len() == PIPELINE {
-            settle(waiting.pop_front()).await?;
-        }
-        let partition = (number % u64::from(partitions.unsigned_abs())) as i32;
-        let records = batch_of_one(number, VALUE_BYTES)?;
-        let request = produce_request("counted", partition, records);
-        waiting.push_back(Box::pin(connection.send(&request, PRODUCE)));
-    }
-    while !waiting.is_empty() {
-        settle(waiting.pop_front()).await?;
-    }
-    Ok(())
-}
-
-type Answered = Result<chronik_protocol::generated::ProduceResponse, chronik_client::ClientError>;
-
-async fn settle(answer: Option<impl Future<Output = Answered>>) -> Result<(), Failure> {
-    match answer {
-        Some(answer) => check_produced(&answer.await?),
-        None => Ok(()),
-    }
+/// A load of requests with one small record each, over several connections and all partitions.
+async fn connect(kafka: &str, partitions: i32, requests: u64) -> Result<Load, Failure> {
+    let options = Options {
+        idempotent: false,
+        record_size: VALUE_BYTES,
+        batch_size: 1,
+        request_size: 1,
+        max_in_flight: PIPELINE,
+        ..bench::flat_out(requests)
+    };
+    let to = [bench::destination("counted", partitions, CONNECTIONS)];
+    bench::connect(kafka, &to, &options).await
 }
 
 /// `strace` on a running process; gone when dropped.

@@ -23,6 +23,7 @@ pub(super) enum Next {
 #[derive(Debug)]
 pub(super) struct Schedule {
     rate: Option<u64>,
+    burst: u64,
     producers: u64,
     /// The position of the next record among those of all producers.
     position: u64,
@@ -47,6 +48,7 @@ impl Schedule {
         };
         Self {
             rate: options.rate,
+            burst: options.burst,
             producers,
             position,
             begin_ns,
@@ -83,13 +85,27 @@ impl Schedule {
         let all =
             (u128::from(self.end_ns - self.begin_ns) * u128::from(rate)).div_ceil(1_000_000_000);
         (all as u64)
-            .saturating_sub(self.position)
+            .saturating_sub(self.burst_position())
             .div_ceil(self.producers)
+    }
+
+    /// How many records of all producers are due before the next record's burst.
+    fn burst_position(&self) -> u64 {
+        if self.burst == 1 {
+            // Saves three divisions for each record.
+            return self.position;
+        }
+        let (own, producer) = (
+            self.position / self.producers,
+            self.position % self.producers,
+        );
+        (own / self.burst * self.producers + producer) * self.burst
     }
 
     fn due_ns(&self, now_ns: u64) -> u64 {
         self.rate.map_or(now_ns, |rate| {
-            let (seconds, rest) = (self.position / rate, self.position % rate);
+            let position = self.burst_position();
+            let (seconds, rest) = (position / rate, position % rate);
             self.begin_ns + seconds * 1_000_000_000 + rest * 1_000_000_000 / rate
         })
     }
@@ -105,6 +121,7 @@ mod tests {
     fn schedule(end_ns: u64, records_left: u64) -> Schedule {
         Schedule {
             rate: Some(1000),
+            burst: 1,
             producers: 2,
             position: 1,
             begin_ns: 0,
@@ -141,6 +158,16 @@ mod tests {
         take_due(&mut schedule, 4 * MS);
         assert_eq!(schedule.peek(10 * MS + BACKLOG_GRACE_NS), Next::Done);
         assert_eq!(schedule.unsent(), 3);
+    }
+
+    #[test]
+    fn the_records_of_a_burst_are_due_together_and_producers_take_turns() {
+        let mut schedule = Schedule {
+            burst: 3,
+            ..schedule(12 * MS, u64::MAX)
+        };
+        assert_eq!(take_due(&mut schedule, 900 * MS), [3, 3, 3, 9, 9, 9]);
+        assert_eq!(schedule.unsent(), 0);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::cluster::{Cluster, System};
-use crate::paced::Latencies;
+use crate::latencies::Latencies;
 use crate::{Failure, Outcome, Setup, Size};
 
 /// What Kafka has to do with a part.

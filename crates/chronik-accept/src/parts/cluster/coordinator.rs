@@ -13,13 +13,13 @@ use chronik_protocol::{Str, generated as m};
 
 use super::another_than;
 use super::beside::Beside;
-use crate::batches::{GIVE_UP, PAUSE};
 use crate::cluster::{Cluster, View};
 use crate::committed::{
     PARTITIONS, SHARDS, TOPIC, commit_all, count_right, name, one_of_each_shard, shard, until_right,
 };
+use crate::latencies::Latencies;
 use crate::load::connect;
-use crate::paced::Latencies;
+use crate::requests::{GIVE_UP, PAUSE};
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 

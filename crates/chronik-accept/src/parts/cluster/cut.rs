@@ -9,8 +9,8 @@ use super::beside::Beside;
 use super::fault::{Fault, SOCKET_TIMEOUT_MS};
 use super::read_back;
 use crate::cluster::{Cluster, System};
+use crate::latencies::Latencies;
 use crate::librdkafka::Librdkafka;
-use crate::paced::Latencies;
 use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size};
 

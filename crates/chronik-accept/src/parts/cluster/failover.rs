@@ -6,8 +6,8 @@ use super::beside::Beside;
 use super::fault::Fault;
 use super::read_back;
 use crate::cluster::Cluster;
+use crate::latencies::Latencies;
 use crate::librdkafka::Librdkafka;
-use crate::paced::Latencies;
 use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size};
 

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use chronik_client::Connection;
 
 use super::beside::Beside;
-use crate::batches::{
+use crate::cluster::{Cluster, NODES, System, View};
+use crate::latencies::Latencies;
+use crate::parts::millis;
+use crate::requests::{
     GIVE_UP, PAUSE, PRODUCE, batch_of_one, check_produced, connect_early, create_replicated,
     produce_request,
 };
-use crate::cluster::{Cluster, NODES, System, View};
-use crate::paced::Latencies;
-use crate::parts::millis;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 

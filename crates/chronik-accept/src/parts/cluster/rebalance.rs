@@ -15,9 +15,9 @@ use serde_json::Value;
 
 use super::{client_for_operations, spread};
 use crate::cluster::Elastic;
+use crate::latencies::Latencies;
 use crate::librdkafka::{Heard, Librdkafka, Sender};
 use crate::load::{connect, in_time};
-use crate::paced::Latencies;
 use crate::parts::{is_within, times};
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, disk};

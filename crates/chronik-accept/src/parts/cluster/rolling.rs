@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::beside::Beside;
 use crate::cluster::{Cluster, NODES};
+use crate::latencies::Latencies;
 use crate::librdkafka::{Follower, Librdkafka, Sender};
-use crate::paced::Latencies;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 

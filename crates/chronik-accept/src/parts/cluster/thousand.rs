@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use chronik_client::Connection;
 
 use super::beside::Beside;
-use crate::batches::create_replicated;
 use crate::cluster::{Cluster, NODES, View};
+use crate::latencies::Latencies;
 use crate::load::connect;
-use crate::paced::Latencies;
 use crate::parts::millis;
+use crate::requests::create_replicated;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 

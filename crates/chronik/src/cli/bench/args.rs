@@ -232,17 +232,20 @@ pub(super) fn options(workload: Workload, args: &ArgMatches) -> Result<Options, 
             .unwrap_or(acks == Acks::All),
         record_size: value(args, "record-size"),
         keys: value(args, "keys"),
+        ignore_keys: false,
         compressibility: value(args, "compressibility"),
         codec: Codec::ALL
             .into_iter()
             .find(|known| known.name() == codec)
             .unwrap_or_default(),
         batch_size: value(args, "batch-size"),
+        request_size: 4 << 20,
         linger: value(args, "linger"),
         max_in_flight: value::<u16>(args, "max-in-flight").into(),
         producers: value(args, "producers"),
         consumers: value(args, "consumers"),
         rate: value(args, "rate"),
+        burst: 1,
         warmup: value(args, "warmup"),
         limit: match records {
             Some(records) => Limit::Records(*records),

@@ -1,11 +1,13 @@
-//! Single requests over one connection, for parts that count or time them.
+//! Single requests over one connection, for parts that time one request or wait for a node.
+//!
+//! Absent: loads (`bench.rs`).
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
-use chronik_protocol::{BatchBuilder, Codec};
+use chronik_protocol::{BatchBuilder, Codec, Response};
 use chronik_types::ErrorCode;
 use chronik_verify::content::{content, now};
 
@@ -88,16 +90,8 @@ async fn create(
 
 /// A produce request with acks=all of one batch.
 pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m::ProduceRequest {
-    produce_to(topic, [(partition, records)])
-}
-
-/// A produce request with acks=all of a batch for each of some partitions.
-pub(crate) fn produce_to(
-    topic: &str,
-    batches: impl IntoIterator<Item = (i32, Bytes)>,
-) -> m::ProduceRequest {
-    let of_partition = |(index, records)| m::produce_request::PartitionProduceData {
-        index,
+    let partition = m::produce_request::PartitionProduceData {
+        index: partition,
         records: Some(records),
     };
     m::ProduceRequest {
@@ -106,7 +100,7 @@ pub(crate) fn produce_to(
         transactional_id: None,
         topic_data: vec![m::produce_request::TopicProduceData {
             name: topic.into(),
-            partition_data: batches.into_iter().map(of_partition).collect(),
+            partition_data: vec![partition],
             ..Default::default()
         }],
     }
@@ -123,24 +117,12 @@ pub(crate) fn check_produced(response: &m::ProduceResponse) -> Result<(), Failur
 
 /// A batch of one record of `bytes`.
 pub(crate) fn batch_of_one(number: u64, bytes: usize) -> Result<Bytes, Failure> {
-    batch([number], bytes, false)
-}
-
-/// A batch of records with these numbers, each of `bytes`; with keys, the number is the key.
-pub(crate) fn batch(
-    numbers: impl IntoIterator<Item = u64>,
-    bytes: usize,
-    keyed: bool,
-) -> Result<Bytes, Failure> {
-    let failed = |e| Failure::new(format!("no batch: {e}"));
+    let failed = |e| Failure::new(format!("cannot encode a batch: {e}"));
     let mut builder = BatchBuilder::new(Codec::None);
-    for number in numbers {
-        let (key, value) = (number.to_be_bytes(), content(0, number, bytes));
-        let key = keyed.then_some(&key[..]);
-        builder
-            .push(now().as_millis(), key, Some(&value), &[])
-            .map_err(failed)?;
-    }
+    let value = content(0, number, bytes);
+    builder
+        .push(now().as_millis(), None, Some(&value), &[])
+        .map_err(failed)?;
     builder.build().map_err(failed)
 }
 
@@ -173,6 +155,20 @@ pub(crate) fn fetch_from(
         }],
         ..Default::default()
     }
+}
+
+/// No error code anywhere in an answer.
+pub(crate) fn expect_no_errors<T: Response>(response: &T) -> Result<(), Failure> {
+    let mut errors = Vec::new();
+    response.visit_errors(&mut |code| errors.extend((code != 0).then_some(code)));
+    let Some(first) = errors.first() else {
+        return Ok(());
+    };
+    let name = ErrorCode::from_code(*first).map_or("unknown", ErrorCode::name);
+    let (api, count) = (T::KEY, errors.len());
+    Err(Failure::new(format!(
+        "{api} is answered with {count} errors, {name} first"
+    )))
 }
 
 /// Exactly one answer, and no error in it.
