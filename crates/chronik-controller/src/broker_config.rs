@@ -157,9 +157,15 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     let of_mechanism = || broker_config(name.split_once('.')?.1);
     let row = broker_config(name).or_else(of_mechanism)?;
     // Only security settings differ between listeners, with Kafka as well.
-    let is_security = ["ssl.", "sasl.", "principal."]
-        .iter()
-        .any(|start| row.name.starts_with(start));
+    let is_security = [
+        "ssl.",
+        "sasl.",
+        "principal.",
+        "connections.max.reauth",
+        "connection.failed",
+    ]
+    .iter()
+    .any(|start| row.name.starts_with(start));
     Some(row.effect).filter(|effect| is_security || matches!(effect, Effect::None(_)))
 }
 

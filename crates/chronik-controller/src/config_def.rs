@@ -220,7 +220,6 @@ pub enum Effect {
 
 /// Why configurations have no effect, by the word that the tables use.
 const REASONS: &[(&str, &str)] = &[
-    ("acls", "ACLs and delegation tokens are not supported yet"),
     (
         "certificates",
         "a changed key store is reloaded whatever names its certificate has",
@@ -254,6 +253,7 @@ const REASONS: &[(&str, &str)] = &[
         "journal",
         "appends are synced through the journal, whose files are always preallocated",
     ),
+    ("kerberos", "Kerberos (GSSAPI) is not supported"),
     ("log-dirs", "use log.dirs"),
     ("lz4", "the lz4 compressor has a single level"),
     (
@@ -271,7 +271,10 @@ const REASONS: &[(&str, &str)] = &[
         "the metadata quorum uses built-in limits, and timeouts derived from chronik.quorum.round.trip.max.ms",
     ),
     ("quotas", "quotas are not supported yet"),
-    ("sasl", "SASL is not supported yet"),
+    (
+        "sasl",
+        "a node is never a SASL client; nodes authenticate each other with the cluster secret",
+    ),
     ("share", "share groups are not supported yet"),
     ("shutdown", "controlled shutdown is always enabled"),
     (

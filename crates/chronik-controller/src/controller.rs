@@ -9,6 +9,7 @@ pub(crate) mod acls;
 mod brokers;
 mod capacity;
 mod configs;
+pub(crate) mod credentials;
 mod elections;
 mod features;
 mod moves;
@@ -194,6 +195,16 @@ impl Controller {
             ControllerRequest::AlterPartitionReassignments(request) => {
                 let results = reassignments::alter(self, image, request, out);
                 ControllerResponse::AlterPartitionReassignments(results)
+            }
+            ControllerRequest::AlterScramCredentials(request) => {
+                let results = credentials::alter_scram(image, request, out);
+                ControllerResponse::AlterScramCredentials(results)
+            }
+            ControllerRequest::CreateAdmin(request) => {
+                ControllerResponse::CreateAdmin(credentials::create_admin(image, request, out))
+            }
+            ControllerRequest::AlterToken(request) => {
+                ControllerResponse::AlterToken(credentials::alter_token(image, request, out))
             }
             ControllerRequest::BalanceLeaders => {
                 ControllerResponse::BalanceLeaders(elections::balance(image, out))

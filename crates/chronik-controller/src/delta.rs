@@ -73,6 +73,7 @@ impl MetadataDelta {
             cluster: before.cluster_id() != after.cluster_id()
                 || before.default_durability() != after.default_durability()
                 || before.recoveries != after.recoveries
+                || before.credentials != after.credentials
                 || before.features() != after.features()
                 || before.next_producer_id() != after.next_producer_id()
                 || before.acls != after.acls

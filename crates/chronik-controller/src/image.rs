@@ -19,6 +19,7 @@ use imbl::{OrdMap, Vector};
 pub use apply::ApplyOutcome;
 
 use crate::acl::Acls;
+use crate::credentials::Credentials;
 use crate::durability::{effective_min_isr, topic_durability};
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
@@ -33,6 +34,7 @@ pub struct MetadataImage {
     pub(crate) features: OrdMap<String, i16>,
     pub(crate) brokers: OrdMap<NodeId, Arc<BrokerRegistration>>,
     pub(crate) recoveries: Vector<Arc<QuorumRecovery>>,
+    pub(crate) credentials: Credentials,
     pub(crate) topics: OrdMap<TopicId, TopicImage>,
     pub(crate) names: OrdMap<TopicName, TopicId>,
     /// Collision keys of the names that have a `.` or `_`.
@@ -154,6 +156,12 @@ impl MetadataImage {
     #[must_use]
     pub fn has_level(&self, level: ChronikVersion) -> bool {
         self.feature(ChronikVersion::NAME) >= Some(level as i16)
+    }
+
+    /// The SCRAM credentials and delegation tokens.
+    #[must_use]
+    pub const fn credentials(&self) -> &Credentials {
+        &self.credentials
     }
 
     /// All finalised feature levels, by name.

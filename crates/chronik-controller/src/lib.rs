@@ -13,6 +13,7 @@ pub mod broker_config;
 pub mod codec;
 mod config_def;
 mod controller;
+mod credentials;
 mod delta;
 mod durability;
 mod election;
@@ -35,10 +36,15 @@ pub mod topic_config;
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;
 pub use controller::acls::check_acl_level;
+pub use controller::credentials::check_credentials_level;
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
     Random, check_operations_level,
+};
+pub use credentials::{
+    AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
+    ScramAlteration, ScramCredential, ScramCredentials, ScramMechanism, SecretBytes, TokenChange,
 };
 pub use delta::{MetadataDelta, TopicDelta};
 pub use durability::effective_min_isr;

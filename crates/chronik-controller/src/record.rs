@@ -20,6 +20,7 @@ use chronik_types::{
 
 use crate::acl::Acl;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::credentials::CredentialRecord;
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
 
@@ -65,6 +66,8 @@ pub enum MetadataRecord {
     },
     /// The quorum was recovered after the loss of a majority. Needs `chronik.version` 2.
     QuorumRecovered(QuorumRecovery),
+    /// A SCRAM credential or a delegation token changed. Needs `chronik.version` 3.
+    Credential(CredentialRecord),
     /// A topic exists, without partitions so far.
     TopicCreated {
         /// Its identity.
@@ -291,6 +294,7 @@ impl MetadataRecord {
             Self::BrokerDiskChanged { .. } => kind::BROKER_DISK_CHANGED,
             Self::BrokerRemoved { .. } => kind::BROKER_REMOVED,
             Self::QuorumRecovered(_) => kind::QUORUM_RECOVERED,
+            Self::Credential(record) => record.kind(),
             Self::TopicCreated { .. } => kind::TOPIC_CREATED,
             Self::TopicDeleted { .. } => kind::TOPIC_DELETED,
             Self::PartitionCreated { .. } => kind::PARTITION_CREATED,
@@ -361,6 +365,7 @@ impl MetadataRecord {
             }
             Self::BrokerRemoved { node } => w.node(*node),
             Self::QuorumRecovered(recovery) => recovery.write(w),
+            Self::Credential(record) => record.write(w),
             Self::TopicCreated { id, name } => {
                 w.uuid(id.get());
                 w.str(name.as_str());
@@ -450,6 +455,9 @@ impl MetadataRecord {
             },
             kind::BROKER_REMOVED => Self::BrokerRemoved { node: r.node()? },
             kind::QUORUM_RECOVERED => Self::QuorumRecovered(QuorumRecovery::read(r)?),
+            CredentialRecord::FIRST_KIND..=CredentialRecord::LAST_KIND => {
+                Self::Credential(CredentialRecord::read(kind, r)?)
+            }
             kind::TOPIC_CREATED => Self::TopicCreated {
                 id: TopicId::new(r.uuid()?),
                 name: read_topic_name(r)?,
@@ -509,6 +517,9 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::BROKER_DISK_CHANGED => "BrokerDiskChanged",
         kind::BROKER_REMOVED => "BrokerRemoved",
         kind::QUORUM_RECOVERED => "QuorumRecovered",
+        CredentialRecord::FIRST_KIND..=CredentialRecord::LAST_KIND => {
+            CredentialRecord::kind_name(kind)?
+        }
         kind::TOPIC_CREATED => "TopicCreated",
         kind::TOPIC_DELETED => "TopicDeleted",
         kind::PARTITION_CREATED => "PartitionCreated",

@@ -15,6 +15,7 @@ use chronik_types::{
 };
 
 use crate::acl::{Acl, AclFilter};
+use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::operation::Operate;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
 
@@ -59,6 +60,12 @@ pub enum ControllerRequest {
     ElectLeaders(ElectLeaders),
     /// Kafka's AlterPartitionReassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
+    /// Kafka's AlterUserScramCredentials. From level 3 of `chronik.version`.
+    AlterScramCredentials(AlterScramCredentials),
+    /// Creates the first admin. From level 3 of `chronik.version`.
+    CreateAdmin(Box<CreateAdmin>),
+    /// Creates, renews or removes delegation tokens. From level 3 of `chronik.version`.
+    AlterToken(AlterToken),
     /// Brokers get back what they are to lead. A decision moves a bounded number of leaderships.
     BalanceLeaders,
     /// Internal topics get the replicas they lack, one at a time: to be asked for again whenever the
@@ -101,6 +108,9 @@ impl ControllerRequest {
             | Self::AllocateProducerIds { .. }
             | Self::ElectLeaders(_)
             | Self::AlterPartitionReassignments(_)
+            | Self::AlterScramCredentials(_)
+            | Self::CreateAdmin(_)
+            | Self::AlterToken(_)
             | Self::BalanceLeaders
             | Self::RaiseInternalTopics { .. }
             | Self::UpdateFeatures(_)
@@ -131,6 +141,9 @@ impl ControllerRequest {
             Self::AlterPartition(_) => RequestKind::AlterPartition,
             Self::ElectLeaders(_) => RequestKind::ElectLeaders,
             Self::AlterPartitionReassignments(_) => RequestKind::AlterPartitionReassignments,
+            Self::AlterScramCredentials(_) => RequestKind::AlterScramCredentials,
+            Self::CreateAdmin(_) => RequestKind::CreateAdmin,
+            Self::AlterToken(_) => RequestKind::AlterToken,
             Self::BalanceLeaders => RequestKind::BalanceLeaders,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_types::{
-    BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, TopicId, TopicName,
+    BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };
 
 use crate::acl::Acl;
@@ -134,6 +134,12 @@ pub enum ControllerResponse {
     ElectLeaders(ItemResult<PartitionResults>),
     /// Per partition.
     AlterPartitionReassignments(ItemResult<PartitionResults>),
+    /// Per user.
+    AlterScramCredentials(Vec<(String, ItemResult<()>)>),
+    /// Whether the user was created by this request.
+    CreateAdmin(ItemResult<bool>),
+    /// The token's expiry.
+    AlterToken(ItemResult<Timestamp>),
     /// How many leaderships moved.
     BalanceLeaders(BalancedLeaders),
     /// Replicas are being added.

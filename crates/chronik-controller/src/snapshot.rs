@@ -33,6 +33,7 @@ impl MetadataImage {
         let mut w = Writer::default();
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         let mut records = self.intent_records();
+        records.extend(self.credentials.records().map(MetadataRecord::Credential));
         let recoveries = self.recoveries().cloned();
         records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
         let acls = self.acls.iter().cloned();

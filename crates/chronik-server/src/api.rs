@@ -81,6 +81,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<groups::sync_group::SyncGroup>(),
     Api::of::<groups::describe_groups::DescribeGroups>(),
     Api::of::<groups::list_groups::ListGroups>(),
+    Api::of::<security::sasl::SaslHandshake>(),
     Api::of::<api_versions::ApiVersions>(),
     Api::of::<create_topics::CreateTopics>(),
     Api::of::<delete_topics::DeleteTopics>(),
@@ -94,13 +95,20 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<alter_configs::AlterConfigs>(),
     Api::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
     Api::of::<describe_log_dirs::DescribeLogDirs>(),
+    Api::of::<security::sasl::SaslAuthenticate>(),
     Api::of::<create_partitions::CreatePartitions>(),
+    Api::of::<security::delegation_tokens::CreateDelegationToken>(),
+    Api::of::<security::delegation_tokens::RenewDelegationToken>(),
+    Api::of::<security::delegation_tokens::ExpireDelegationToken>(),
+    Api::of::<security::delegation_tokens::DescribeDelegationToken>(),
     Api::of::<groups::delete_groups::DeleteGroups>(),
     Api::of::<elect_leaders::ElectLeaders>(),
     Api::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
     Api::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
     Api::of::<list_partition_reassignments::ListPartitionReassignments>(),
     Api::of::<groups::offset_delete::OffsetDelete>(),
+    Api::of::<security::describe_user_scram_credentials::DescribeUserScramCredentials>(),
+    Api::of::<security::alter_user_scram_credentials::AlterUserScramCredentials>(),
     Api::of::<describe_quorum::DescribeQuorum>(),
     Api::of::<update_features::UpdateFeatures>(),
     Api::of::<describe_cluster::DescribeCluster>(),
@@ -197,6 +205,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) software: OnceLock<(String, String)>,
     /// The client's identity: anonymous until TLS or SASL has authenticated it.
     pub(crate) principal: Mutex<Principal>,
+    /// Whether it logged in with a delegation token.
+    pub(crate) has_token_login: Mutex<bool>,
 }
 
 /// What a handler is given besides the request.

@@ -2,6 +2,7 @@
 //!
 //! Constructed once, in `node.rs`; nothing in it is filled in later.
 
+pub(crate) mod authentication;
 mod authorization;
 pub(crate) mod fetch_session;
 pub(crate) mod node_reports;
@@ -41,6 +42,7 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
 use crate::security::audit::Audit;
+use crate::security::sasl::Sasl;
 use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
@@ -64,6 +66,7 @@ pub(crate) struct Broker {
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) metrics: Metrics,
     pub(crate) audit: Audit,
+    pub(crate) sasl: Sasl,
     pub(crate) request_budget: RequestBudget,
     pub(crate) reply_budget: Budget,
     pub(crate) connection_budget: Budget,

@@ -56,8 +56,10 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::audit::Audit;
+use crate::security::sasl::Sasl;
 use crate::settings::features;
 use crate::settings::{Endpoint, NodeConfig, Voter};
+use crate::tasks::credentials;
 use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
@@ -103,6 +105,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(config);
         let health = Health::new();
+        let sasl = Sasl::new(&env, &config).map_err(StartError::Sasl)?;
         let mut tasks = Owners::new(&env.exit);
         let pages = Pages {
             health: health.clone(),
@@ -213,6 +216,7 @@ impl Node {
         let broker = Arc::new(Broker {
             health,
             log_levels,
+            sasl,
             metrics: Metrics::new(),
             audit: Audit::new(env.clock.clone()),
             request_budget: budgets.requests,
@@ -438,6 +442,10 @@ fn run_beside(broker: &Arc<Broker>, raft: &RaftNode, tasks: &mut Owners) {
     let node = Arc::clone(broker);
     tasks.spawn("audit", async move { node.audit.report_dropped().await });
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
+    tasks.spawn("credentials", credentials::run(Arc::clone(broker)));
+    for (listener, jwks) in &broker.sasl.jwks {
+        tasks.spawn("jwks", Arc::clone(jwks).refresh(listener.clone()));
+    }
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));

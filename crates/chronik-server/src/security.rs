@@ -1,3 +1,4 @@
 //! Who a client is and what it may do.
 
 pub(crate) mod audit;
+pub(crate) mod sasl;

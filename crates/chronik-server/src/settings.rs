@@ -16,6 +16,7 @@ mod names;
 mod node_config;
 #[cfg(test)]
 mod reference;
+pub(crate) mod sasl;
 mod session_timing;
 mod spelling;
 mod tls;
@@ -249,7 +250,7 @@ const fn plain(
 }
 
 /// The parts of the table.
-const PARTS: &[&[Setting]] = &[GENERAL, tls::SETTINGS];
+const PARTS: &[&[Setting]] = &[GENERAL, tls::SETTINGS, sasl::SETTINGS];
 
 /// The table.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| PARTS.concat());

@@ -3,6 +3,7 @@
 //! Absent: request handling (`api`).
 
 pub(crate) mod alter_partition;
+pub(crate) mod credentials;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness_probe;
 pub(crate) mod metadata_publisher;

@@ -107,6 +107,10 @@ impl MetadataImage {
                 self.recoveries.push_back(Arc::new(recovery.clone()));
                 delta.cluster = true;
             }
+            MetadataRecord::Credential(record) => {
+                self.credentials.replay(record);
+                delta.cluster = true;
+            }
             MetadataRecord::TopicCreated { id, name } => self.replay_topic(*id, name, delta),
             MetadataRecord::TopicDeleted { id } => self.replay_deletion(*id, delta),
             MetadataRecord::PartitionCreated {

@@ -62,6 +62,9 @@ kinds! {
     // 30 is the envelope of `requester.rs`.
     CreateAcls = 31;
     DeleteAcls = 32;
+    AlterScramCredentials = 35;
+    CreateAdmin = 36;
+    AlterToken = 37;
 }
 
 impl RequestKind {

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::acl::{Acl, AclFilter};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::operation::Operate;
 use crate::record::{
     ConfigResource, Listener, SupportedFeature, durability_from_number, durability_number,
@@ -62,6 +63,9 @@ impl ControllerRequest {
             Self::AlterPartition(request) => request.write(&mut w),
             Self::ElectLeaders(request) => request.write(&mut w),
             Self::AlterPartitionReassignments(request) => request.write(&mut w),
+            Self::AlterScramCredentials(request) => request.write(&mut w),
+            Self::CreateAdmin(request) => request.write(&mut w),
+            Self::AlterToken(request) => request.write(&mut w),
             Self::BalanceLeaders => {}
             Self::RaiseInternalTopics { wanted } => {
                 w.list(wanted.iter(), |w, wanted| wanted.write(w));
@@ -121,6 +125,11 @@ impl ControllerRequest {
             RequestKind::AlterPartitionReassignments => {
                 Self::AlterPartitionReassignments(AlterPartitionReassignments::read(r)?)
             }
+            RequestKind::AlterScramCredentials => {
+                Self::AlterScramCredentials(AlterScramCredentials::read(r)?)
+            }
+            RequestKind::CreateAdmin => Self::CreateAdmin(Box::new(CreateAdmin::read(r)?)),
+            RequestKind::AlterToken => Self::AlterToken(AlterToken::read(r)?),
             RequestKind::BalanceLeaders => Self::BalanceLeaders,
             RequestKind::Operate => Self::Operate(Operate::read(r)?),
             RequestKind::AdvanceMoves => Self::AdvanceMoves {

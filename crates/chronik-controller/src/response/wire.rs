@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use chronik_types::{BrokerEpoch, ErrorCode, PartitionId, ProducerId, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, PartitionId, ProducerId, Timestamp, TopicId};
 
 use super::{
     AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
@@ -40,6 +40,9 @@ impl ControllerResponse {
             Self::AlterPartition(_) => RequestKind::AlterPartition,
             Self::ElectLeaders(_) => RequestKind::ElectLeaders,
             Self::AlterPartitionReassignments(_) => RequestKind::AlterPartitionReassignments,
+            Self::AlterScramCredentials(_) => RequestKind::AlterScramCredentials,
+            Self::CreateAdmin(_) => RequestKind::CreateAdmin,
+            Self::AlterToken(_) => RequestKind::AlterToken,
             Self::BalanceLeaders(_) => RequestKind::BalanceLeaders,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,
@@ -97,6 +100,12 @@ impl ControllerResponse {
             Self::ElectLeaders(result) | Self::AlterPartitionReassignments(result) => {
                 write_result(w, result, write_each);
             }
+            Self::AlterScramCredentials(users) => w.list(users.iter(), |w, (user, result)| {
+                w.str(user);
+                write_result(w, result, write_nothing);
+            }),
+            Self::CreateAdmin(result) => write_result(w, result, |w, is_new| w.bool(*is_new)),
+            Self::AlterToken(result) => write_result(w, result, |w, at| w.i64(at.as_millis())),
             Self::BalanceLeaders(balanced) => {
                 w.count(balanced.moved);
                 w.bool(balanced.are_more);
@@ -151,6 +160,13 @@ impl ControllerResponse {
             RequestKind::ElectLeaders => Self::ElectLeaders(read_result(r, read_each)?),
             RequestKind::AlterPartitionReassignments => {
                 Self::AlterPartitionReassignments(read_result(r, read_each)?)
+            }
+            RequestKind::AlterScramCredentials => Self::AlterScramCredentials(
+                r.list(|r| Ok((r.str()?, read_result(r, read_nothing)?)))?,
+            ),
+            RequestKind::CreateAdmin => Self::CreateAdmin(read_result(r, |r| r.bool())?),
+            RequestKind::AlterToken => {
+                Self::AlterToken(read_result(r, |r| r.i64().map(Timestamp::from_millis))?)
             }
             RequestKind::BalanceLeaders => Self::BalanceLeaders(BalancedLeaders {
                 moved: r.u32()? as usize,

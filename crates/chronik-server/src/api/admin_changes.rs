@@ -130,6 +130,16 @@ fn requested(request: &ControllerRequest) -> Vec<Change> {
                 update.feature, update.level
             ))
         }),
+        Request::AlterScramCredentials(request) => each(&request.alterations, |change| {
+            let verb = change.credential.as_ref().map_or("delete", |_| "set");
+            let mechanism = change.mechanism.map_or("SCRAM", |known| known.name());
+            keyed(
+                &format!("{verb} {mechanism} credential of user"),
+                &change.user,
+            )
+        }),
+        // The handler audits it, with the token's id.
+        Request::AlterToken(_) => Vec::new(),
         Request::RemoveBroker { node } => {
             each(&[node], |n| unkeyed(format!("unregister node {n}")))
         }
@@ -178,6 +188,7 @@ fn outcomes(response: &ControllerResponse) -> Result<Outcomes, ErrorCode> {
     Ok(match response {
         Response::CreateTopics(results) => by_key(results, String::clone),
         Response::DeleteTopics(results) => by_key(results, topic_key),
+        Response::AlterScramCredentials(results) => by_key(results, String::clone),
         Response::CreatePartitions(results) => by_key(results, String::clone),
         Response::IncrementalAlterConfigs(results) => by_key(results, ToString::to_string),
         Response::AlterPartitionReassignments(Ok(topics)) => by_topic(topics),

@@ -1,9 +1,10 @@
 //! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics` and `/groups`.
 //!
 //! Open before anything else, so that a long recovery does not look like a dead process.
-//! Absent: anything that changes state.
+//! `login` decides which client may see what. Absent: anything that changes state.
 
 mod connections;
+mod login;
 mod metrics;
 mod readiness;
 
@@ -11,15 +12,18 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router, middleware};
+use chronik_controller::acl::Resource;
 use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
+use serde_json::Value;
 
+use self::login::Viewer;
 use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
 use crate::settings::Endpoint;
@@ -46,6 +50,10 @@ pub(crate) fn router(pages: Pages) -> Router {
         .route("/metrics", get(metrics))
         .route("/groups", get(groups))
         .route("/groups/{group}", get(group))
+        .layer(middleware::from_fn_with_state(
+            pages.clone(),
+            login::identify,
+        ))
         .with_state(pages)
 }
 
@@ -86,8 +94,17 @@ fn recovery_text(progress: &Progress) -> String {
     )
 }
 
-async fn metrics(State(pages): State<Pages>) -> Response {
-    let Some(node) = pages.node.get() else {
+/// Absent while the node starts, and for a route that needs no login.
+type MaybeViewer = Option<Extension<Viewer>>;
+
+async fn metrics(State(pages): State<Pages>, viewer: MaybeViewer) -> Response {
+    let denial = (viewer.as_ref()).and_then(|viewer| viewer.deny("/metrics", Resource::CLUSTER));
+    if let Some(denial) = denial {
+        return denial;
+    }
+    let node = pages.node.get();
+    let Some(node) = node.filter(|node| viewer.is_some() || node.config.sasl.is_metrics_open)
+    else {
         let stage = format!("# {}\n", pages.health.stage());
         return (StatusCode::SERVICE_UNAVAILABLE, stage).into_response();
     };
@@ -103,18 +120,18 @@ async fn page(content_type: &'static str, render: impl Future<Output = String>) 
 }
 
 /// All groups, with members, offsets and lag.
-async fn groups(State(pages): State<Pages>) -> Response {
-    groups_page(&pages, None).await
+async fn groups(viewer: MaybeViewer) -> Response {
+    groups_page(viewer, None).await
 }
 
 /// One group, with its events as well.
-async fn group(State(pages): State<Pages>, Path(group): Path<String>) -> Response {
-    groups_page(&pages, Some(&group)).await
+async fn group(viewer: MaybeViewer, Path(group): Path<String>) -> Response {
+    groups_page(viewer, Some(&group)).await
 }
 
-async fn groups_page(pages: &Pages, group: Option<&str>) -> Response {
+async fn groups_page(viewer: MaybeViewer, group: Option<&str>) -> Response {
     const JSON: &str = "application/json";
-    let Some(node) = pages.node.get() else {
+    let Some(Extension(viewer)) = viewer else {
         return (
             StatusCode::SERVICE_UNAVAILABLE,
             [(CONTENT_TYPE, JSON)],
@@ -122,8 +139,32 @@ async fn groups_page(pages: &Pages, group: Option<&str>) -> Response {
         )
             .into_response();
     };
-    let render = async { format!("{}\n", node.groups.page(&node.image(), group).await) };
+    if let Some(denial) = group.and_then(|group| viewer.deny("/groups", Resource::group(group))) {
+        return denial;
+    }
+    let render = async {
+        let mut json = viewer.node.groups.page(&viewer.node.image(), group).await;
+        hide_forbidden(&mut json, &viewer);
+        format!("{json}\n")
+    };
     page(JSON, render).await
+}
+
+/// Removes the groups and the offsets that DescribeGroups and OffsetFetch would not return.
+fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
+    fn name(value: &Value) -> &str {
+        value.as_str().unwrap_or_default()
+    }
+    let Some(groups) = page["groups"].as_array_mut() else {
+        return;
+    };
+    groups.retain(|group| viewer.may_describe(Resource::group(name(&group["group"]))));
+    for offsets in groups
+        .iter_mut()
+        .filter_map(|g| g["offsets"].as_array_mut())
+    {
+        offsets.retain(|offset| viewer.may_describe(Resource::topic(name(&offset["topic"]))));
+    }
 }
 
 /// Listens and serves the pages until the tasks are stopped.

@@ -9,6 +9,8 @@
 //! client that does not read its responses is disconnected when others need that memory.
 //! Absent: the meaning of requests.
 
+mod login;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
@@ -24,17 +26,22 @@ use chronik_io::sync::Mutex;
 use chronik_io::{WaitCause, task};
 use chronik_types::Principal;
 
+use self::login::{Gate, Session};
 use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
+use crate::security::sasl::failure::Failure;
 
 /// Why a connection ended.
 enum End {
     Read(ReadEnd),
     Refused(Refused),
     Write(WriteEnd),
+    Login(Failure),
+    SessionExpired,
+    SessionRevoked,
     Idle,
 }
 
@@ -44,6 +51,9 @@ impl fmt::Display for End {
             Self::Read(end) => end.fmt(f),
             Self::Refused(refused) => refused.fmt(f),
             Self::Write(end) => end.fmt(f),
+            Self::Login(failure) => write!(f, "login failed: {failure}"),
+            Self::SessionExpired => f.write_str("the SASL session expired"),
+            Self::SessionRevoked => f.write_str("its credential was deleted or has expired"),
             Self::Idle => f.write_str("idle timeout"),
         }
     }
@@ -55,6 +65,9 @@ impl End {
         match self {
             Self::Read(ReadEnd::Closed | ReadEnd::Io(_))
             | Self::Write(WriteEnd::Io(_) | WriteEnd::Records(_))
+            | Self::Login(_)
+            | Self::SessionExpired
+            | Self::SessionRevoked
             | Self::Idle => false,
             Self::Read(_) | Self::Refused(_) | Self::Write(_) => true,
         }
@@ -89,6 +102,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             peer,
             software: OnceLock::new(),
             principal: Mutex::new(Principal::anonymous()),
+            has_token_login: Mutex::new(false),
         };
         let panicked = Arc::clone(&node);
         task::spawn_isolated(serve(Arc::clone(&node), socket, info, charge), move || {
@@ -126,8 +140,12 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
         pending: VecDeque::new(),
         held: None,
         has_admitted: false,
+        session: None,
     };
-    let end = connection.run().await;
+    let end = match connection.info.protocol.has_sasl() {
+        true => connection.run_with_sasl().await,
+        false => connection.run().await,
+    };
     let (peer, listener) = (connection.info.peer, &connection.info.listener);
     connection
         .node
@@ -142,7 +160,10 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     } else {
         tracing::debug!(event = "connection_closed", %peer, %listener, protocol = %connection.info.protocol, principal = ?connection.info.principal.lock().as_str(), "client connection closed: {end}");
     }
-    if matches!(end, End::Refused(Refused::NoCluster)) {
+    if matches!(
+        end,
+        End::Refused(Refused::NoCluster) | End::Login(Failure::Unavailable(_))
+    ) {
         // franz-go takes an orderly close after its first request for missing SASL, and gives up.
         connection.writer.reset();
     }
@@ -159,6 +180,8 @@ struct Connection {
     held: Option<Frame>,
     /// Whether a request other than ApiVersions has been admitted.
     has_admitted: bool,
+    /// Present once a SASL login has succeeded.
+    session: Option<Session>,
 }
 
 enum Event {
@@ -219,6 +242,11 @@ impl Connection {
 
     /// Admits a request. While that takes, responses to earlier requests are still sent.
     async fn admit(&mut self, frame: Frame) -> Result<(), End> {
+        match self.gate(&frame) {
+            Gate::Admit => {}
+            Gate::Reauthenticate => return Box::pin(self.reauthenticate(frame)).await,
+            Gate::Expired => return Err(self.flush(End::SessionExpired).await),
+        }
         let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
         // A first request may wait for an election. franz-go gives up if its connection is then closed
         // in the orderly way, as it would be if this process were killed.

@@ -95,6 +95,8 @@ pub(crate) struct FrameReader {
     /// Whether new clients wait for a connection.
     connections: Pressure,
     frame_bytes_max: usize,
+    /// A lower limit until the client has logged in.
+    login_bytes_max: usize,
     head: [u8; HEAD],
     head_filled: usize,
     clock: Clock,
@@ -150,6 +152,7 @@ impl FrameReader {
             frame_bytes_max: frame_bytes_max.min(budget.frame_bytes_max()),
             budget,
             connections,
+            login_bytes_max: usize::MAX,
             head: [0; HEAD],
             head_filled: 0,
             pace: SenderPace::new(clock.now()),
@@ -185,6 +188,28 @@ impl FrameReader {
             memory_max: body.reservation.decode_bytes(),
             reservation: body.reservation,
         })
+    }
+
+    /// Limits frames to `sasl.server.max.receive.size`; `usize::MAX` lifts that limit.
+    pub(crate) fn set_login_bytes_max(&mut self, max: usize) {
+        self.login_bytes_max = max;
+    }
+
+    /// The next frame of a raw SASL exchange, which may be shorter than any request. Not cancel-safe.
+    pub(crate) async fn next_raw(&mut self) -> Result<Bytes, ReadEnd> {
+        let size = self.socket.read_u32().await.map_err(ReadEnd::Io)?;
+        if size as usize >= SMALLEST_FRAME {
+            self.head[..4].copy_from_slice(&size.to_be_bytes());
+            self.head_filled = 4;
+            self.pace = SenderPace::new(self.clock.now());
+            return Ok(self.next().await?.bytes);
+        }
+        let mut bytes = vec![0; size as usize];
+        self.socket
+            .read_exact(&mut bytes)
+            .await
+            .map_err(ReadEnd::Io)?;
+        Ok(bytes.into())
     }
 
     async fn fill_head(&mut self) -> Result<(), ReadEnd> {
@@ -246,7 +271,7 @@ impl FrameReader {
         let size = self.claimed_size()?;
         let api_key = self.api_key();
         let is_produce = api_key == ApiKey::Produce as i16;
-        let max = self.frame_bytes_max;
+        let max = self.frame_bytes_max.min(self.login_bytes_max);
         if size > max {
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }

@@ -26,6 +26,8 @@ pub enum StartError {
     NoMetadata(PathBuf),
     /// An address cannot be listened on.
     Bind(BindError),
+    /// A file or a URL that a SASL setting names cannot be used.
+    Sasl(String),
     /// Other machines could reach the address for nodes, and pass for one.
     NoSecret(Endpoint),
     /// An empty directory, and a list of voters that this node is not in.
@@ -38,6 +40,7 @@ impl fmt::Display for StartError {
             Self::DataDir(error) => error.fmt(f),
             Self::Log(error) => error.fmt(f),
             Self::Metadata(error) => error.fmt(f),
+            Self::Sasl(why) => f.write_str(why),
             Self::NoMetadata(dir) => write!(
                 f,
                 "{} has partitions, but its metadata log is missing or empty. {MOVE_ASIDE}",

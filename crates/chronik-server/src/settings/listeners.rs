@@ -134,10 +134,6 @@ impl Reader<'_> {
                 );
                 return Err(self.invalid(PROTOCOLS, &text));
             };
-            if protocol.has_sasl() {
-                let text = format!("{name} uses {protocol}, and SASL is not supported yet");
-                return Err(self.invalid("listeners", &text));
-            }
             if protocol.has_tls() {
                 let text = format!("{name} uses {protocol}, and TLS is not supported yet");
                 return Err(self.invalid("listeners", &text));

@@ -15,6 +15,7 @@ use super::{SessionTiming, Voter};
 use super::cluster::check_secret;
 use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
+use super::sasl::SaslConfig;
 use super::{Endpoint, InvalidSetting, Kind, SETTINGS, Setting, Source, parse_endpoints};
 
 /// Typed settings, all checked.
@@ -42,6 +43,8 @@ pub struct NodeConfig {
     pub cluster_secret: Vec<u8>,
     /// `chronik.cluster.secret.file`, for the caller to read.
     pub cluster_secret_file: Option<PathBuf>,
+    /// `sasl.*`, `delegation.token.*` and `chronik.admin.*`
+    pub(crate) sasl: SaslConfig,
     /// `node.id`
     pub node_id: NodeId,
     /// `broker.rack`
@@ -194,7 +197,9 @@ impl NodeConfig {
             }
         }
         if problems.is_empty() {
-            Self::from_values(values, passwords, secret.trim()).map_err(|problem| vec![problem])
+            Self::from_values(values, passwords, secret.trim())
+                .and_then(Self::with_sasl)
+                .map_err(|problem| vec![problem])
         } else {
             Err(problems)
         }
@@ -241,6 +246,7 @@ impl NodeConfig {
             join: cluster.join,
             cluster_secret: secret.into(),
             cluster_secret_file: cluster.secret_file,
+            sasl: SaslConfig::default(),
             node_id,
             rack: Some(read.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
             read_by_rack: !read.text("replica.selector.class").is_empty(),

@@ -74,6 +74,7 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("log.dirs", "none"),
     ("min.insync.replicas", "`1`"),
     ("node.id", "none"),
+    ("sasl.enabled.mechanisms", "`GSSAPI`"),
 ];
 
 const CLUSTER: &str = "Node, listeners and cluster membership";
@@ -88,6 +89,16 @@ fn heading(name: &str) -> &'static str {
     let has_flag = Setting::by_name(name).is_some_and(|setting| setting.flag.is_some());
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
     if starts(&["ssl.", "chronik.ssl.", "sasl.", "listener.", "principal."])
+        || starts(&[
+            "chronik.admin.",
+            "chronik.sasl.",
+            "delegation.",
+            "connection.failed.",
+        ])
+        || matches!(
+            name,
+            "connections.max.reauth.ms" | "chronik.http.metrics.open"
+        )
         || name.ends_with(".tls")
     {
         SECURITY

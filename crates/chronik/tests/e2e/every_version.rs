@@ -346,6 +346,7 @@ async fn every_advertised_version_is_answered() {
         filters: vec![Default::default()],
     })
     .await;
+    ask_authentication(c, a, &mut asked).await;
     ask_groups(c, a, &mut asked, id).await;
 
     let mut keys: Vec<i16> = advertised.iter().map(|(key, ..)| *key).collect();
@@ -453,6 +454,26 @@ async fn ask_groups(
     .await;
     ask_all(c, a, asked, |_| m::DeleteGroupsRequest {
         groups_names: vec!["none".into()],
+    })
+    .await;
+}
+
+async fn ask_authentication(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i16>) {
+    ask_all(c, a, asked, |_| m::SaslHandshakeRequest::default()).await;
+    ask_all(c, a, asked, |_| m::SaslAuthenticateRequest::default()).await;
+    ask_all(c, a, asked, |_| m::CreateDelegationTokenRequest::default()).await;
+    ask_all(c, a, asked, |_| m::RenewDelegationTokenRequest::default()).await;
+    ask_all(c, a, asked, |_| m::ExpireDelegationTokenRequest::default()).await;
+    ask_all(c, a, asked, |_| {
+        m::DescribeDelegationTokenRequest::default()
+    })
+    .await;
+    ask_all(c, a, asked, |_| {
+        m::DescribeUserScramCredentialsRequest::default()
+    })
+    .await;
+    ask_all(c, a, asked, |_| {
+        m::AlterUserScramCredentialsRequest::default()
     })
     .await;
 }

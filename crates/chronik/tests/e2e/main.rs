@@ -23,6 +23,7 @@ mod node;
 mod readme;
 mod retention;
 mod sample;
+mod sasl;
 mod small_volumes;
 mod stalls;
 mod stop;

@@ -189,6 +189,9 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             .boxed(),
         RequestKind::CreateAcls => vec(acl(), 0..3).prop_map(Request::CreateAcls).boxed(),
         RequestKind::DeleteAcls => vec(filter(), 0..3).prop_map(Request::DeleteAcls).boxed(),
+        RequestKind::AlterScramCredentials | RequestKind::CreateAdmin | RequestKind::AlterToken => {
+            prop::sample::select(crate::credentials::tests::requests_of(kind)).boxed()
+        }
         RequestKind::RemoveBroker => node()
             .prop_map(|node| Request::RemoveBroker { node })
             .boxed(),

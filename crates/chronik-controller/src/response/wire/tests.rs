@@ -73,6 +73,17 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
         RequestKind::DeleteAcls => result(vec(vec(crate::acl::tests::acl(), 0..3), 0..3))
             .prop_map(Response::DeleteAcls)
             .boxed(),
+        RequestKind::AlterScramCredentials => vec((any::<String>(), nothing()), 0..3)
+            .prop_map(Response::AlterScramCredentials)
+            .boxed(),
+        RequestKind::CreateAdmin => result(any::<bool>())
+            .prop_map(Response::CreateAdmin)
+            .boxed(),
+        RequestKind::AlterToken => {
+            result(any::<i64>().prop_map(chronik_types::Timestamp::from_millis))
+                .prop_map(Response::AlterToken)
+                .boxed()
+        }
         RequestKind::RemoveBroker => nothing().prop_map(Response::RemoveBroker).boxed(),
         RequestKind::CreateTopics => vec((any::<String>(), result(created_topic())), 0..3)
             .prop_map(Response::CreateTopics)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Router;
+use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
 use hyper::server::conn::http1;
@@ -18,6 +18,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
+
+use super::login::Client;
 
 const CONNECTIONS_MAX: usize = 128;
 /// The size of a request's line and headers.
@@ -43,8 +45,8 @@ impl Drop for Connection {
 pub(super) async fn accept(listener: TcpListener, router: Router) {
     let mut open: VecDeque<Connection> = VecDeque::new();
     loop {
-        let socket = match listener.accept().await {
-            Ok((socket, _)) => socket,
+        let (socket, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
             // EINVAL: the socket no longer listens.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 tracing::error!(event = "http_ended", %error, "the HTTP server for health checks and metrics failed");
@@ -63,7 +65,8 @@ pub(super) async fn accept(listener: TcpListener, router: Router) {
             open.remove(oldest);
         }
         let has_request = Arc::new(AtomicBool::new(false));
-        let served = serve(socket, router.clone(), Arc::clone(&has_request));
+        let router = router.clone().layer(Extension(Client::new(peer, None)));
+        let served = serve(socket, router, Arc::clone(&has_request));
         open.push_back(Connection {
             task: task::spawn_isolated(served, || ()),
             has_request,

@@ -23,6 +23,7 @@ pub(super) async fn render(node: &Broker) -> String {
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.image_age().add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);
+    node.sasl.metrics.add_metrics(&mut scrape);
     let usage = task::blocking(ProcessUsage::read).await;
     process_metrics::render(&usage, chronik_io::open_files_max()) + &node.metrics.render(scrape)
 }

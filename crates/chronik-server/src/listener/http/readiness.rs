@@ -1,26 +1,38 @@
 //! `/can-restart` and `/caught-up`: probes for rolling restarts, about this node or the one named.
+//!
+//! They need no login, but the reasons for a "no" name topics and need Describe on the cluster.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use chronik_controller::acl::Resource;
 use chronik_types::NodeId;
 
-use super::Pages;
+use super::{MaybeViewer, Pages};
 use crate::broker::node_reports::Scope;
 use crate::broker::survey::Survey;
 use crate::telemetry::health::Stage;
 
 type Answer = (StatusCode, String);
 
-pub(super) async fn can_restart(State(pages): State<Pages>, id: Option<Path<i32>>) -> Answer {
-    answer(&pages, id, Survey::restart_blockers).await
+pub(super) async fn can_restart(
+    State(pages): State<Pages>,
+    viewer: MaybeViewer,
+    id: Option<Path<i32>>,
+) -> Answer {
+    answer(&pages, viewer, id, Survey::restart_blockers).await
 }
 
-pub(super) async fn caught_up(State(pages): State<Pages>, id: Option<Path<i32>>) -> Answer {
-    answer(&pages, id, Survey::catch_up_blockers).await
+pub(super) async fn caught_up(
+    State(pages): State<Pages>,
+    viewer: MaybeViewer,
+    id: Option<Path<i32>>,
+) -> Answer {
+    answer(&pages, viewer, id, Survey::catch_up_blockers).await
 }
 
 async fn answer(
     pages: &Pages,
+    viewer: MaybeViewer,
     id: Option<Path<i32>>,
     blockers: fn(&Survey, NodeId) -> Vec<String>,
 ) -> Answer {
@@ -38,6 +50,9 @@ async fn answer(
     let blockers = blockers(&survey, asked);
     match blockers.is_empty() {
         true => (StatusCode::OK, "yes\n".to_owned()),
+        false if !viewer.is_some_and(|viewer| viewer.may_describe(Resource::CLUSTER)) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "no\n".to_owned())
+        }
         false => {
             let text = format!("no: {}\n", blockers.join("; "));
             (StatusCode::SERVICE_UNAVAILABLE, text)

@@ -66,6 +66,7 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
     let connection = Arc::new(ConnectionInfo {
         protocol: chronik_types::SecurityProtocol::Plaintext,
         principal: chronik_io::sync::Mutex::new(chronik_types::Principal::anonymous()),
+        has_token_login: chronik_io::sync::Mutex::new(false),
         listener: "PLAINTEXT".into(),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
         software: OnceLock::new(),

@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn settings_of_kafkas_pluggable_parts_are_known() {
         let (toml, remarks) = imported(
-            "listener.name.office.plain.sasl.jaas.config=x\n\
+            "listener.name.office.gssapi.sasl.kerberos.service.name=x\n\
              metrics.jmx.exclude=x\n\
              rsm.config.dir=/x\n\
              zookeeper.connect=x\n",
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(toml, "");
         expect![[r#"
             zookeeper.connect: skipped, the other brokers are known only to ZooKeeper; without --voters or --join this node is a single-node cluster
-            listener.name.office.plain.sasl.jaas.config: skipped, SASL is not supported yet
+            listener.name.office.gssapi.sasl.kerberos.service.name: skipped, Kerberos (GSSAPI) is not supported
             metrics.jmx.exclude: skipped, metrics are served in Prometheus format at /metrics
             rsm.config.dir: skipped, tiered storage is not supported"#]]
         .assert_eq(&remarks);

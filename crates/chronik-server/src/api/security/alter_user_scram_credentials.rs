@@ -1,0 +1,104 @@
+//! AlterUserScramCredentials: v0. Sets and deletes SCRAM credentials.
+//!
+//! Behaviour: this node derives the stored keys, so the salted password goes no further. As in Kafka,
+//! a request may name each user only once.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use chronik_controller::acl::AclOperation;
+use chronik_controller::{
+    AlterScramCredentials, ApiError, ControllerRequest, ControllerResponse, ItemResult,
+    MAX_RECORDS_PER_USER_REQUEST, ScramAlteration, ScramMechanism, check_credentials_level,
+};
+use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
+use chronik_protocol::generated::alter_user_scram_credentials_response::{
+    AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
+};
+use chronik_types::ErrorCode;
+
+use super::super::{Access, Context, Handled, Handler, message};
+use crate::security::sasl::keys;
+
+/// The client's own timeout governs; this is what Kafka's clients use.
+const TIMEOUT_MS: i32 = 30_000;
+/// A salt is sent to every client that claims the user's name, and decoys imitate its length.
+const SALT_BYTES_MAX: usize = 1024;
+
+pub(in crate::api) struct AlterUserScramCredentials;
+
+impl Handler for AlterUserScramCredentials {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::cluster(AclOperation::Alter, |_, request, error| {
+        failed(request, &error)
+    });
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let results = match alter(&context, &request).await {
+            Ok(results) => results,
+            Err(error) => return failed(&request, &error).into(),
+        };
+        let results = results.into_iter();
+        Response {
+            results: results.map(|(user, r)| result(&user, r.err())).collect(),
+            ..Response::default()
+        }
+        .into()
+    }
+}
+
+async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, ItemResult<()>)>> {
+    if request.deletions.len() + request.upsertions.len() > MAX_RECORDS_PER_USER_REQUEST {
+        let text = "The request alters too many credentials; split it.";
+        return Err(ApiError::new(ErrorCode::PolicyViolation, text));
+    }
+    if (request.upsertions.iter()).any(|upsertion| upsertion.salt.len() > SALT_BYTES_MAX) {
+        let text = format!("A salt is longer than {SALT_BYTES_MAX} bytes.");
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
+    }
+    context.node.wait_for_level(check_credentials_level).await?;
+    let deletions = request.deletions.iter().map(|deletion| ScramAlteration {
+        user: deletion.name.to_string(),
+        mechanism: ScramMechanism::from_code(deletion.mechanism),
+        credential: None,
+    });
+    let upsertions = request.upsertions.iter().map(|new| {
+        let mechanism = ScramMechanism::from_code(new.mechanism);
+        let derive = |of| keys::credential(of, &new.salted_password, &new.salt, new.iterations);
+        ScramAlteration {
+            user: new.name.to_string(),
+            mechanism,
+            credential: mechanism.map(derive),
+        }
+    });
+    let request = ControllerRequest::AlterScramCredentials(AlterScramCredentials {
+        alterations: deletions.chain(upsertions).collect(),
+        decoy_key: keys::new_decoy_key(),
+    });
+    match context.submit(request, TIMEOUT_MS).await? {
+        ControllerResponse::AlterScramCredentials(results) => Ok(results),
+        _ => unreachable!("the controller's response has the type of its request"),
+    }
+}
+
+fn failed(request: &Request, error: &ApiError) -> Response {
+    let deleted = request.deletions.iter().map(|item| item.name.as_str());
+    let set = request.upsertions.iter().map(|item| item.name.as_str());
+    let users = deleted.chain(set).collect::<BTreeSet<_>>().into_iter();
+    Response {
+        results: users
+            .map(|user| result(user, Some(error.clone())))
+            .collect(),
+        ..Response::default()
+    }
+}
+
+fn result(user: &str, error: Option<ApiError>) -> UserResult {
+    let error = error.unwrap_or(ApiError::bare(ErrorCode::None));
+    UserResult {
+        user: user.into(),
+        error_code: error.code.code(),
+        error_message: message(error.message),
+    }
+}

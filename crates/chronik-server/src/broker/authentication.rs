@@ -1,0 +1,301 @@
+//! Runs a SASL mechanism against this node's credentials; also the checks behind the HTTP login.
+//!
+//! Clients treat SASL_AUTHENTICATION_FAILED as fatal. A login therefore passes a read barrier before
+//! it reads the stored credentials, and a node that cannot confirm that they are current accepts a
+//! right password but reports a wrong one as [`Failure::Unavailable`].
+//! Absent: framing, deadlines and the delay of failures (`listener::kafka::login`).
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{Credentials, MetadataImage, ScramMechanism};
+use chronik_types::{ChronikVersion, Principal};
+
+use super::Broker;
+use crate::security::audit::Caller;
+use crate::security::sasl::failure::{Failure, INVALID_TOKEN, Unavailable};
+use crate::security::sasl::metrics::Login;
+use crate::security::sasl::oauthbearer::Bearer;
+use crate::security::sasl::scram::{Challenge, ClientFirst};
+use crate::security::sasl::{CredentialSource, Identity, keys, plain};
+use crate::settings::sasl::Mechanism;
+use crate::telemetry::health::Stage;
+
+/// How long a login waits for a starting node before it uses the credentials that the node has.
+const START_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a failed login waits for a read barrier that confirms it, and the pause between attempts.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
+const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
+/// The length of a claimed user name that is kept for the audit log, in characters.
+const USER_CHARS_MAX: usize = 256;
+
+/// One client's run of a mechanism.
+pub(crate) struct Exchange {
+    /// The name that the client has claimed, for the audit log.
+    pub(crate) user: Option<String>,
+    state: State,
+}
+
+enum State {
+    Start(Mechanism),
+    /// SCRAM waits for the client's proof. Without an identity, the challenge is a decoy.
+    Challenged(Box<Challenge>, Option<Identity>, Snapshot),
+    /// The next message fails: OAUTHBEARER waits for the client to acknowledge its error.
+    Failed(Failure),
+}
+
+/// What the server sends next.
+pub(crate) enum Step {
+    Challenge(String),
+    Success(String, Identity),
+}
+
+/// The credentials that a login is decided with.
+struct Snapshot {
+    stored: Credentials,
+    /// Whether they include everything that was committed before the login began.
+    is_current: bool,
+}
+
+/// A login attempt, for the audit log and the metrics.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) listener: &'a str,
+    pub(crate) peer: SocketAddr,
+    pub(crate) mechanism: &'static str,
+    pub(crate) is_reauthentication: bool,
+}
+
+impl Exchange {
+    pub(crate) const fn new(mechanism: Mechanism) -> Self {
+        Self {
+            user: None,
+            state: State::Start(mechanism),
+        }
+    }
+
+    /// Handles the client's next message on a SASL listener.
+    pub(crate) async fn step(
+        &mut self,
+        node: &Arc<Broker>,
+        (listener, address): (&str, IpAddr),
+        message: &[u8],
+    ) -> Result<Step, Failure> {
+        match std::mem::replace(&mut self.state, State::Failed(Failure::Malformed)) {
+            State::Start(Mechanism::Plain) => {
+                let (user, password) = plain::parse(message)?;
+                self.claim(user);
+                let identity = node.check_password(Some(listener), address, user, password);
+                Ok(Step::Success(String::new(), identity.await?))
+            }
+            State::Start(Mechanism::Scram(mechanism)) => {
+                let first = ClientFirst::parse(message)?;
+                self.claim(&first.user);
+                let snapshot = node.read_credentials().await;
+                let (challenge, identity) = node.challenge(&snapshot.stored, mechanism, first);
+                let message = challenge.message.clone();
+                self.state = State::Challenged(Box::new(challenge), identity, snapshot);
+                Ok(Step::Challenge(message))
+            }
+            State::Challenged(challenge, identity, snapshot) => {
+                match (challenge.verify(message), identity) {
+                    (Ok(signature), Some(identity)) => Ok(Step::Success(signature, identity)),
+                    (Ok(_) | Err(Failure::InvalidCredentials), _) => {
+                        Err(node.confirm_failure(&snapshot).await)
+                    }
+                    (Err(failure), _) => Err(failure),
+                }
+            }
+            State::Start(Mechanism::OAuthBearer) => {
+                let bearer = Bearer::parse(message)?;
+                match node.check_bearer(listener, bearer.token).await {
+                    Ok(identity) => {
+                        self.claim(identity.principal.name());
+                        bearer.check_subject(identity.principal.name())?;
+                        Ok(Step::Success(String::new(), identity))
+                    }
+                    Err(failure @ Failure::InvalidToken(_)) => {
+                        self.state = State::Failed(failure);
+                        Ok(Step::Challenge(INVALID_TOKEN.to_owned()))
+                    }
+                    Err(failure) => Err(failure),
+                }
+            }
+            State::Failed(failure) => Err(failure),
+        }
+    }
+
+    /// The failure of a token whose client has not acknowledged the error yet.
+    pub(crate) const fn pending_failure(&self) -> Option<Failure> {
+        match self.state {
+            State::Failed(failure @ Failure::InvalidToken(_)) => Some(failure),
+            State::Failed(_) | State::Start(_) | State::Challenged(..) => None,
+        }
+    }
+
+    fn claim(&mut self, user: &str) {
+        self.user = Some(user.chars().take(USER_CHARS_MAX).collect());
+    }
+}
+
+impl Broker {
+    /// Checks a password against the JAAS users of a listener, or of all, then the stored credentials.
+    pub(crate) async fn check_password(
+        self: &Arc<Self>,
+        listener: Option<&str>,
+        address: IpAddr,
+        user: &str,
+        password: &str,
+    ) -> Result<Identity, Failure> {
+        let identity = |source| Identity {
+            principal: Principal::user(user),
+            source,
+            expiry: None,
+        };
+        let listeners = self.config.sasl.listeners.iter();
+        let mut listeners = listeners.filter(|(name, _)| listener.is_none_or(|own| own == *name));
+        if listeners.any(|(_, config)| plain::is_listed(&config.plain_users, user, password)) {
+            return Ok(identity(CredentialSource::External));
+        }
+        let snapshot = self.read_credentials().await;
+        let passwords = &self.sasl.passwords;
+        match passwords
+            .check(&snapshot.stored, address, user, password)
+            .await
+        {
+            Ok(mechanism) => Ok(identity(CredentialSource::Scram(user.into(), mechanism))),
+            Err(Failure::InvalidCredentials) => Err(self.confirm_failure(&snapshot).await),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Checks an OAuth token with a listener's settings.
+    pub(crate) async fn check_bearer(
+        &self,
+        listener: &str,
+        token: &str,
+    ) -> Result<Identity, Failure> {
+        let jwks = self.sasl.jwks.get(listener);
+        let claims = jwks
+            .ok_or(Failure::UnsupportedMechanism)?
+            .verify(token)
+            .await?;
+        Ok(Identity {
+            principal: Principal::user(&claims.subject),
+            source: CredentialSource::External,
+            expiry: Some(claims.expiry),
+        })
+    }
+
+    /// Counts a login and writes it to the audit log. `user` is the name that the client claimed.
+    pub(crate) fn record_login(
+        &self,
+        attempt: Attempt<'_>,
+        user: Option<&str>,
+        outcome: Result<&Principal, Failure>,
+    ) {
+        let anonymous = Principal::anonymous();
+        let caller = Caller {
+            principal: outcome.unwrap_or(&anonymous),
+            peer: attempt.peer,
+            listener: attempt.listener,
+        };
+        match outcome {
+            Ok(_) => self.audit.login(caller, attempt.mechanism),
+            Err(failure) => {
+                let reason = failure.to_string();
+                (self.audit).login_failed(caller, attempt.mechanism, user, &reason);
+            }
+        }
+        self.sasl.metrics.count(Login {
+            listener: attempt.listener.to_owned(),
+            mechanism: attempt.mechanism,
+            result: outcome.map_or_else(Failure::label, |_| "success"),
+            is_reauthentication: attempt.is_reauthentication,
+        });
+    }
+
+    /// Whether this node has a first admin that the image lacks, and that the cluster can store.
+    pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
+        let user = self.config.sasl.admin_user.as_ref();
+        self.sasl.admin_password.is_some()
+            && image.has_level(ChronikVersion::Security)
+            && user.is_some_and(|user| !image.credentials().was_admin_created(user))
+    }
+
+    fn challenge(
+        &self,
+        stored: &Credentials,
+        mechanism: ScramMechanism,
+        first: ClientFirst,
+    ) -> (Challenge, Option<Identity>) {
+        let name = &first.user;
+        let (credential, identity) = if first.is_token {
+            // A token that another secret key signed is no longer valid.
+            let config = self.config.sasl.tokens.as_ref();
+            let digest = config.map(|c| keys::token_digest(&keys::token_hmac(&c.secret, name)));
+            let token = stored.token(name).filter(|token| {
+                Some(&token.hmac_digest) == digest.as_ref()
+                    && !token.is_expired(self.env.clock.wall())
+            });
+            let decoy = keys::token_decoy(stored, name, mechanism);
+            let identity = token.map(|token| Identity {
+                principal: token.owner.clone(),
+                source: CredentialSource::DelegationToken(token.id.clone()),
+                expiry: Some(token.expiry),
+            });
+            let credential = token.map(|token| token.credential(mechanism).clone());
+            (credential.unwrap_or(decoy), identity)
+        } else {
+            let identity = Identity {
+                principal: Principal::user(name),
+                source: CredentialSource::Scram(name.clone(), mechanism),
+                expiry: None,
+            };
+            let credential = keys::credential_or_decoy(stored, name, mechanism);
+            (
+                credential,
+                stored.scram(name, mechanism).and(Some(identity)),
+            )
+        };
+        let challenge = first.challenge(mechanism, credential, &keys::random_text());
+        (challenge, identity)
+    }
+
+    async fn read_credentials(self: &Arc<Self>) -> Snapshot {
+        let started = async {
+            self.health.reached(Stage::Ready).await;
+            let mut images = self.image.clone();
+            let has_admin = images.wait_for(|image| !self.is_admin_pending(image));
+            has_admin.await.is_ok()
+        };
+        let mut is_current = tokio::time::timeout(START_WAIT_MAX, started).await == Ok(true);
+        if is_current {
+            self.sasl.pace_read_barrier().await;
+            is_current = self.wait_for_read_barrier().await;
+        }
+        Snapshot {
+            stored: self.image().credentials().clone(),
+            is_current,
+        }
+    }
+
+    /// The failure of a login whose credentials did not match the snapshot.
+    async fn confirm_failure(self: &Arc<Self>, used: &Snapshot) -> Failure {
+        let is_confirmed = async {
+            loop {
+                tokio::time::sleep(CONFIRMATION_RETRY).await;
+                let latest = self.read_credentials().await;
+                if latest.is_current {
+                    return latest.stored.is_shared_with(&used.stored);
+                }
+            }
+        };
+        if used.is_current || tokio::time::timeout(CONFIRMATION_MAX, is_confirmed).await == Ok(true)
+        {
+            return Failure::InvalidCredentials;
+        }
+        Failure::Unavailable(Unavailable::StaleMetadata)
+    }
+}

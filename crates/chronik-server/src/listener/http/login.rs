@@ -1,0 +1,183 @@
+//! The HTTP login, and the ACL checks of the pages.
+//!
+//! Once a client listener authenticates, every route but the probes needs Basic credentials, a Bearer
+//! token or a client certificate. Until then the client is `User:ANONYMOUS`, to which ACLs apply too.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_types::Principal;
+
+use super::Pages;
+use crate::broker::Broker;
+use crate::broker::authentication::Attempt;
+use crate::security::audit::Caller;
+use crate::security::sasl::failure::Failure;
+
+/// The name of this listener in the audit log and in metrics.
+const LISTENER: &str = "http";
+
+/// What the connection knows of its client.
+#[derive(Clone)]
+pub(super) struct Client {
+    peer: SocketAddr,
+    /// The principal of its verified certificate.
+    certified: Option<Principal>,
+}
+
+impl Client {
+    pub(super) fn new(peer: SocketAddr, certified: Option<Principal>) -> Self {
+        // A socket for both families has IPv4 addresses inside those of IPv6.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        Self { peer, certified }
+    }
+}
+
+/// The client of a request, once its principal is known.
+#[derive(Clone)]
+pub(super) struct Viewer {
+    pub(super) node: Arc<Broker>,
+    principal: Principal,
+    peer: SocketAddr,
+}
+
+impl Viewer {
+    /// Whether the client may learn of a resource. A denial is not logged.
+    pub(super) fn may_describe(&self, resource: Resource<'_>) -> bool {
+        (self.node).may(self.caller(), AclOperation::Describe, resource)
+    }
+
+    /// The response to a client that may not describe the resource; a denial is logged.
+    pub(super) fn deny(&self, route: &'static str, resource: Resource<'_>) -> Option<Response> {
+        let allowed = (self.node).authorize(self.caller(), route, AclOperation::Describe, resource);
+        let text = "this page needs the Describe permission\n";
+        (allowed.is_err()).then(|| (StatusCode::FORBIDDEN, text).into_response())
+    }
+
+    fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.principal,
+            peer: self.peer,
+            listener: LISTENER,
+        }
+    }
+}
+
+/// Adds a [`Viewer`] to the request. Without one, only a route that needs no login runs, or any
+/// route while the node starts; a page that needs a viewer then responds with 503.
+pub(super) async fn identify(
+    State(pages): State<Pages>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let client = request.extensions().get::<Client>().cloned();
+    let Some((node, client)) = pages.node.get().zip(client) else {
+        return next.run(request).await;
+    };
+    let route = request.uri().path().split('/').nth(1).unwrap_or_default();
+    let is_open = route == "metrics" && node.config.sasl.is_metrics_open;
+    if is_open || matches!(route, "livez" | "readyz") {
+        return next.run(request).await;
+    }
+    let is_probe = matches!(route, "can-restart" | "caught-up");
+    let is_required = node.config.sasl.is_http_login_required;
+    let header = request.headers().get(AUTHORIZATION).filter(|_| is_required);
+    let principal = match header.cloned() {
+        Some(header) => match Box::pin(log_in(node, client.peer, &header)).await {
+            Ok(principal) => Some(principal),
+            Err(Failure::Unavailable(_)) => return unavailable(),
+            Err(_) => return unauthorized(node),
+        },
+        None => (client.certified).or_else(|| (!is_required).then(Principal::anonymous)),
+    };
+    match principal {
+        Some(principal) if is_probe || node.wait_for_acls(&principal).await => {
+            request.extensions_mut().insert(Viewer {
+                node: Arc::clone(node),
+                principal,
+                peer: client.peer,
+            });
+        }
+        Some(_) => return unavailable(),
+        None if is_probe => {}
+        None => return unauthorized(node),
+    }
+    next.run(request).await
+}
+
+/// Checks an `Authorization` header; a failure is delayed like that of a SASL login.
+async fn log_in(
+    node: &Arc<Broker>,
+    peer: SocketAddr,
+    header: &HeaderValue,
+) -> Result<Principal, Failure> {
+    let received = node.env.clock.now();
+    let text = header.to_str().unwrap_or_default();
+    let (scheme, value) = text.split_once(' ').unwrap_or_default();
+    let basic = STANDARD.decode(value.trim()).ok();
+    let basic = basic.and_then(|bytes| String::from_utf8(bytes).ok());
+    let basic = basic.as_ref().and_then(|text| text.split_once(':'));
+    let basic = basic.filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    let (mechanism, outcome) = match basic {
+        Some((_, "")) => ("Basic", Err(Failure::EmptyPassword)),
+        Some((user, password)) => {
+            let identity = node.check_password(None, peer.ip(), user, password).await;
+            ("Basic", identity.map(|identity| identity.principal))
+        }
+        None if scheme.eq_ignore_ascii_case("bearer") => {
+            ("Bearer", check_bearer(node, value.trim()).await)
+        }
+        None => ("none", Err(Failure::Malformed)),
+    };
+    let attempt = Attempt {
+        listener: LISTENER,
+        peer,
+        mechanism,
+        is_reauthentication: false,
+    };
+    let user = basic.map(|(user, _)| user);
+    node.record_login(attempt, user, outcome.as_ref().map_err(|failure| *failure));
+    if outcome.is_err() {
+        let delay = node.config.sasl.http_failure_delay;
+        node.env.clock.sleep_until(received + delay).await;
+    }
+    outcome
+}
+
+/// Accepts a token that any listener with OAUTHBEARER accepts.
+async fn check_bearer(node: &Broker, token: &str) -> Result<Principal, Failure> {
+    let mut failure = Failure::UnsupportedMechanism;
+    for listener in node.sasl.jwks.keys() {
+        match node.check_bearer(listener, token).await {
+            Ok(identity) => return Ok(identity.principal),
+            Err(_) if matches!(failure, Failure::Unavailable(_)) => {}
+            Err(latest) => failure = latest,
+        }
+    }
+    Err(failure)
+}
+
+fn unauthorized(node: &Broker) -> Response {
+    let bearer = (!node.sasl.jwks.is_empty()).then_some(r#"Bearer realm="chronik""#);
+    let schemes = [r#"Basic realm="chronik", charset="UTF-8""#].into_iter();
+    let headers = AppendHeaders(schemes.chain(bearer).map(|text| (WWW_AUTHENTICATE, text)));
+    (
+        StatusCode::UNAUTHORIZED,
+        headers,
+        "this page needs a login\n",
+    )
+        .into_response()
+}
+
+fn unavailable() -> Response {
+    let text = "the node cannot check the login or the ACLs now\n";
+    (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], text).into_response()
+}

@@ -1,0 +1,141 @@
+//! SASL: the mechanisms, and the state that a node's logins share.
+//!
+//! `scram`, `plain`, `oauthbearer`, `jwt` and `keys` are pure. No secret reaches `Debug`, an error or
+//! a metric. Absent: the order of steps (`broker::authentication`), framing
+//! (`listener::kafka::login`), and Kerberos.
+
+mod download;
+pub(crate) mod failure;
+pub(crate) mod jwks;
+pub(crate) mod jwt;
+pub(crate) mod keys;
+pub(crate) mod metrics;
+pub(crate) mod oauthbearer;
+pub(crate) mod passwords;
+pub(crate) mod plain;
+pub(crate) mod scram;
+pub(crate) mod sessions;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
+use chronik_io::sync::Mutex;
+use chronik_io::{Clock, Env};
+use chronik_types::{Instant, Principal, Timestamp};
+
+use self::jwks::Jwks;
+use self::metrics::LoginMetrics;
+use self::passwords::PasswordChecker;
+use self::sessions::Sessions;
+use crate::settings::NodeConfig;
+
+/// Logins share one read barrier in this time, so that a flood does not load the controller.
+const BARRIER_SPACING: Duration = Duration::from_millis(10);
+
+/// What the logins of a node share.
+pub(crate) struct Sasl {
+    pub(crate) passwords: PasswordChecker,
+    pub(crate) sessions: Sessions,
+    pub(crate) metrics: LoginMetrics,
+    /// `chronik.admin.password`, or the content of its file.
+    pub(crate) admin_password: Option<SecretBytes>,
+    /// The signing keys for each listener with OAUTHBEARER.
+    pub(crate) jwks: BTreeMap<String, Arc<Jwks>>,
+    /// When the latest read barrier for logins began, or will begin.
+    barrier_start: Mutex<Instant>,
+    clock: Clock,
+}
+
+impl Sasl {
+    /// Fails if the admin's password file, a JWKS file or a trust store cannot be used.
+    pub(crate) fn new(env: &Env, config: &NodeConfig) -> Result<Self, String> {
+        let mut jwks = BTreeMap::new();
+        for (name, listener) in &config.sasl.listeners {
+            if let Some(oauth) = &listener.oauth {
+                let keys = Jwks::new(env, oauth.clone())
+                    .map_err(|problem| format!("OAUTHBEARER on listener {name}: {problem}"))?;
+                jwks.insert(name.clone(), Arc::new(keys));
+            }
+        }
+        let admin_password = match &config.sasl.admin_password_file {
+            Some(path) => Some(read_password(env, path).map_err(|problem| {
+                format!("chronik.admin.password.file {}: {problem}", path.display())
+            })?),
+            None => config.sasl.admin_password.clone(),
+        };
+        if config.sasl.is_unused {
+            tracing::warn!(
+                event = "sasl_unused",
+                "the SASL settings have no effect, because no listener uses SASL_PLAINTEXT or SASL_SSL"
+            );
+        }
+        Ok(Self {
+            admin_password,
+            passwords: PasswordChecker::new(env.clock.clone()),
+            sessions: Sessions::default(),
+            metrics: LoginMetrics::default(),
+            jwks,
+            barrier_start: Mutex::new(env.clock.now()),
+            clock: env.clock.clone(),
+        })
+    }
+
+    /// Waits until the next read barrier for logins may begin.
+    pub(crate) async fn pace_read_barrier(&self) {
+        let now = self.clock.now();
+        let start = {
+            let mut start = self.barrier_start.lock();
+            if *start <= now {
+                *start = now.max(*start + BARRIER_SPACING);
+            }
+            *start
+        };
+        if start > now {
+            self.clock.sleep_until(start).await;
+        }
+    }
+}
+
+/// The file's content without its final line break.
+fn read_password(env: &Env, path: &Path) -> Result<SecretBytes, String> {
+    let bytes = download::read_file(&*env.disk, path)?;
+    let text = str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8 text")?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err("the file is empty".to_owned()),
+        password => Ok(SecretBytes(password.into())),
+    }
+}
+
+/// The result of a successful login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Identity {
+    pub(crate) principal: Principal,
+    pub(crate) source: CredentialSource,
+    /// When the token that the client logged in with expires.
+    pub(crate) expiry: Option<Timestamp>,
+}
+
+/// Where the credential of a login is kept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum CredentialSource {
+    /// The metadata log has it for this user.
+    Scram(String, ScramMechanism),
+    /// The metadata log has the delegation token with this id.
+    DelegationToken(String),
+    /// In `sasl.jaas.config`, or with an identity provider.
+    External,
+}
+
+impl CredentialSource {
+    /// Whether the credential was deleted or has expired. A changed password does not count.
+    pub(crate) fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
+        match self {
+            Self::Scram(user, mechanism) => stored.scram(user, *mechanism).is_none(),
+            Self::DelegationToken(id) => stored.token(id).is_none_or(|t| t.is_expired(now)),
+            Self::External => false,
+        }
+    }
+}

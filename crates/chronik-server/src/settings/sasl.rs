@@ -1,0 +1,368 @@
+//! The settings of SASL, the first admin, delegation tokens and the HTTP login, read and checked.
+//!
+//! A setting that names a Java class is accepted only if Chronik does what that class does.
+
+mod jaas;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use chronik_controller::{ScramMechanism, SecretBytes};
+use chronik_tls::TlsSettings;
+use chronik_types::Principal;
+
+pub(super) use self::table::SETTINGS;
+use super::listeners::prefixed;
+use super::{InvalidSetting, NodeConfig, Source};
+
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const JAAS: &str = "sasl.jaas.config";
+const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mechanism {
+    Plain,
+    Scram(ScramMechanism),
+    OAuthBearer,
+}
+
+impl Mechanism {
+    const ALL: [Self; 4] = [
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Scram(ScramMechanism::Sha512),
+        Self::Plain,
+        Self::OAuthBearer,
+    ];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Kafka's login module, below [`KAFKA_SECURITY`].
+    const fn login_module(self) -> &'static str {
+        match self {
+            Self::Plain => "plain.PlainLoginModule",
+            Self::Scram(_) => "scram.ScramLoginModule",
+            Self::OAuthBearer => "oauthbearer.OAuthBearerLoginModule",
+        }
+    }
+
+    /// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
+    const fn handlers(self) -> &'static [&'static str] {
+        match self {
+            Self::Plain => &["plain.internals.PlainServerCallbackHandler"],
+            Self::Scram(_) => &["scram.internals.ScramServerCallbackHandler"],
+            Self::OAuthBearer => &[
+                "oauthbearer.OAuthBearerValidatorCallbackHandler",
+                "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+            ],
+        }
+    }
+}
+
+/// See the module's documentation.
+#[derive(Clone, Default)]
+pub(crate) struct SaslConfig {
+    /// The listeners with SASL, by name.
+    pub(crate) listeners: BTreeMap<String, SaslListener>,
+    /// Whether SASL is configured although no listener uses it.
+    pub(crate) is_unused: bool,
+    pub(crate) login_timeout: Duration,
+    /// The first admin, which is a super user.
+    pub(crate) admin_user: Option<String>,
+    pub(crate) admin_password: Option<SecretBytes>,
+    pub(crate) admin_password_file: Option<PathBuf>,
+    /// `None` if delegation tokens are disabled.
+    pub(crate) tokens: Option<TokenConfig>,
+    /// Whether a listener uses SASL or requires client certificates.
+    pub(crate) is_http_login_required: bool,
+    pub(crate) is_metrics_open: bool,
+    /// `connection.failed.authentication.delay.ms` without a prefix.
+    pub(crate) http_failure_delay: Duration,
+}
+
+/// The settings of one listener.
+#[derive(Clone)]
+pub(crate) struct SaslListener {
+    /// The enabled mechanisms, each with its `connections.max.reauth.ms`.
+    pub(crate) mechanisms: Vec<(Mechanism, Option<Duration>)>,
+    /// The passwords of PLAIN's `sasl.jaas.config`.
+    pub(crate) plain_users: BTreeMap<String, SecretBytes>,
+    /// Present exactly if OAUTHBEARER is enabled.
+    pub(crate) oauth: Option<OAuthConfig>,
+    pub(crate) frame_bytes_max: usize,
+    pub(crate) failure_delay: Duration,
+}
+
+/// `sasl.oauthbearer.*`
+#[derive(Clone, Default)]
+pub(crate) struct OAuthConfig {
+    pub(crate) jwks_url: String,
+    /// From the `ssl.*` options of the login module, as in Kafka.
+    pub(crate) tls: TlsSettings,
+    pub(crate) issuer: String,
+    pub(crate) audiences: Vec<String>,
+    pub(crate) subject_claim: String,
+    pub(crate) clock_skew_ms: i64,
+    pub(crate) refresh: Duration,
+    pub(crate) backoff: Duration,
+    pub(crate) backoff_max: Duration,
+}
+
+/// `delegation.token.*`
+#[derive(Clone)]
+pub(crate) struct TokenConfig {
+    pub(crate) secret: SecretBytes,
+    pub(crate) lifetime_ms_max: i64,
+    pub(crate) renewal_ms_max: i64,
+    pub(crate) expiry_check: Duration,
+}
+
+impl NodeConfig {
+    /// Reads the SASL settings, which depend on the listeners, and makes the first admin a super user.
+    pub(super) fn with_sasl(mut self) -> Result<Self, InvalidSetting> {
+        self.sasl = SaslConfig::read(&self)?;
+        if let Some((authorizer, admin)) =
+            self.authorizer.as_mut().zip(self.sasl.admin_user.as_ref())
+        {
+            authorizer.super_users.extend([Principal::user(admin)]);
+        }
+        Ok(self)
+    }
+}
+
+impl SaslConfig {
+    fn read(config: &NodeConfig) -> Result<Self, InvalidSetting> {
+        let node = Lookup::new(config, "");
+        let mut listeners = BTreeMap::new();
+        let mut has_client_auth = false;
+        for name in config.listeners.iter().map(|listener| &listener.name) {
+            let (lookup, protocol) = (Lookup::new(config, name), config.protocol_of(name));
+            has_client_auth |= protocol.has_tls() && lookup.text("ssl.client.auth") == "required";
+            if protocol.has_sasl() {
+                listeners.insert(name.clone(), lookup.listener()?);
+            }
+        }
+        let admin_password = node.secret("chronik.admin.password");
+        let file = node.optional("chronik.admin.password.file");
+        if admin_password.is_some() && file.is_some() {
+            let problem = "chronik.admin.password is set too; set only one of them";
+            return Err(node.invalid("chronik.admin.password.file", problem));
+        }
+        let default_user = (admin_password.is_some() || file.is_some()).then_some("admin");
+        let admin_user = node.optional("chronik.admin.user").or(default_user);
+        if admin_user == Some("ANONYMOUS") {
+            let problem = "would make every unauthenticated client a super user";
+            return Err(node.invalid("chronik.admin.user", problem));
+        }
+        let secret = node.secret("delegation.token.secret.key");
+        let is_configured = config.given(MECHANISMS).is_some() || config.given(JAAS).is_some();
+        Ok(Self {
+            is_unused: is_configured && listeners.is_empty(),
+            login_timeout: node.millis("chronik.sasl.login.timeout.ms"),
+            admin_user: admin_user.map(str::to_owned),
+            admin_password,
+            admin_password_file: file.map(PathBuf::from),
+            tokens: secret.map(|secret| TokenConfig {
+                secret,
+                lifetime_ms_max: node.number("delegation.token.max.lifetime.ms"),
+                renewal_ms_max: node.number("delegation.token.expiry.time.ms"),
+                expiry_check: node.millis("delegation.token.expiry.check.interval.ms"),
+            }),
+            is_http_login_required: has_client_auth || !listeners.is_empty(),
+            http_failure_delay: node.millis("connection.failed.authentication.delay.ms"),
+            is_metrics_open: node.text("chronik.http.metrics.open") == "true",
+            listeners,
+        })
+    }
+}
+
+/// Finds values with the most specific prefix that is set.
+#[derive(Clone, Copy)]
+struct Lookup<'a> {
+    config: &'a NodeConfig,
+    listener: &'a str,
+    mechanism: &'a str,
+}
+
+impl<'a> Lookup<'a> {
+    const fn new(config: &'a NodeConfig, listener: &'a str) -> Self {
+        let mechanism = "";
+        Self {
+            config,
+            listener,
+            mechanism,
+        }
+    }
+
+    fn listener(self) -> Result<SaslListener, InvalidSetting> {
+        let mut listener = SaslListener {
+            mechanisms: Vec::new(),
+            plain_users: BTreeMap::new(),
+            oauth: None,
+            frame_bytes_max: self.number("sasl.server.max.receive.size"),
+            failure_delay: self.millis("connection.failed.authentication.delay.ms"),
+        };
+        for mechanism in self.mechanisms()? {
+            let lookup = Self {
+                mechanism: mechanism.name(),
+                ..self
+            };
+            lookup.check_class("sasl.server.callback.handler.class", mechanism.handlers())?;
+            let options = lookup.login_options(mechanism)?;
+            match mechanism {
+                Mechanism::Plain => listener.plain_users = plain_users(options),
+                Mechanism::OAuthBearer => listener.oauth = Some(lookup.oauth(&options)?),
+                Mechanism::Scram(_) => {}
+            }
+            let lifetime = Some(lookup.millis("connections.max.reauth.ms"));
+            let lifetime = lifetime.filter(|lifetime| !lifetime.is_zero());
+            listener.mechanisms.push((mechanism, lifetime));
+        }
+        Ok(listener)
+    }
+
+    fn mechanisms(self) -> Result<Vec<Mechanism>, InvalidSetting> {
+        let refuse = |why: &str| {
+            let known = Mechanism::ALL.map(Mechanism::name).join(", ");
+            self.invalid(MECHANISMS, &format!("{why}; choose from {known}"))
+        };
+        let mut enabled = Vec::new();
+        for name in self.list(MECHANISMS) {
+            let mut all = Mechanism::ALL.into_iter();
+            match all.find(|known| known.name().eq_ignore_ascii_case(name)) {
+                Some(mechanism) if enabled.contains(&mechanism) => {}
+                Some(mechanism) => enabled.push(mechanism),
+                None if name.eq_ignore_ascii_case("GSSAPI") => {
+                    return Err(refuse("GSSAPI (Kerberos) is not supported"));
+                }
+                None => return Err(refuse(&format!("{name:?} is not a known mechanism"))),
+            }
+        }
+        if enabled.is_empty() {
+            return Err(refuse("a SASL listener needs a mechanism"));
+        }
+        Ok(enabled)
+    }
+
+    /// The options of the mechanism's login module; none if the entry is for another mechanism.
+    fn login_options(self, of: Mechanism) -> Result<BTreeMap<String, String>, InvalidSetting> {
+        let Some(text) = self.optional(JAAS) else {
+            return Ok(BTreeMap::new());
+        };
+        let module = jaas::parse(text).map_err(|why| self.invalid(JAAS, why))?;
+        let class = module.class.strip_prefix(KAFKA_SECURITY);
+        if class == Some(of.login_module()) {
+            return Ok(module.options);
+        }
+        if Mechanism::ALL
+            .iter()
+            .any(|m| class == Some(m.login_module()))
+        {
+            return Ok(BTreeMap::new());
+        }
+        let problem = format!(
+            "this login module is not supported, because Chronik has no Kerberos and loads no Java classes; {} uses {KAFKA_SECURITY}{}",
+            of.name(),
+            of.login_module()
+        );
+        Err(self.invalid(JAAS, &problem))
+    }
+
+    fn check_class(self, name: &str, built_in: &[&str]) -> Result<(), InvalidSetting> {
+        let class = self.text(name).trim();
+        let short = class.strip_prefix(KAFKA_SECURITY);
+        if class.is_empty() || short.is_some_and(|short| built_in.contains(&short)) {
+            return Ok(());
+        }
+        let problem = format!(
+            "{class} is not supported for {}, because Chronik loads no Java classes; remove the setting, or use {KAFKA_SECURITY}{}",
+            self.mechanism, built_in[0]
+        );
+        Err(self.invalid(name, &problem))
+    }
+
+    fn oauth(self, options: &BTreeMap<String, String>) -> Result<OAuthConfig, InvalidSetting> {
+        let validators = [
+            "oauthbearer.DefaultJwtValidator",
+            "oauthbearer.BrokerJwtValidator",
+        ];
+        self.check_class("sasl.oauthbearer.jwt.validator.class", &validators)?;
+        let required = |name: &str| match self.list(name).next() {
+            Some(_) => Ok(self.text(name).trim().to_owned()),
+            None => Err(self.invalid(name, "is required, because OAUTHBEARER is enabled")),
+        };
+        let tls = TlsSettings::from_properties(|name| options.get(name).map(String::as_str));
+        let audience = "sasl.oauthbearer.expected.audience";
+        Ok(OAuthConfig {
+            jwks_url: required("sasl.oauthbearer.jwks.endpoint.url")?,
+            tls: tls.map_err(|error| self.invalid(JAAS, &error.to_string()))?,
+            issuer: required("sasl.oauthbearer.expected.issuer")?,
+            audiences: required(audience).map(|_| self.list(audience).map(Into::into).collect())?,
+            subject_claim: required("sasl.oauthbearer.sub.claim.name")?,
+            clock_skew_ms: self.number::<i64>("sasl.oauthbearer.clock.skew.seconds") * 1000,
+            refresh: self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+            backoff: self.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
+            backoff_max: self.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
+        })
+    }
+
+    fn text(self, name: &str) -> &'a str {
+        (self.config).mechanism_text(self.listener, self.mechanism, name)
+    }
+
+    fn optional(self, name: &str) -> Option<&'a str> {
+        Some(self.text(name)).filter(|text| !text.is_empty())
+    }
+
+    fn secret(self, name: &str) -> Option<SecretBytes> {
+        self.optional(name).map(|text| SecretBytes(text.into()))
+    }
+
+    fn list(self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let items = self.text(name).split(',').map(str::trim);
+        items.filter(|item| !item.is_empty())
+    }
+
+    /// The table has checked the range; a negative number becomes 0 for an unsigned type.
+    fn number<T: std::str::FromStr + Default>(self, name: &str) -> T {
+        self.text(name).parse().unwrap_or_default()
+    }
+
+    fn millis(self, name: &str) -> Duration {
+        Duration::from_millis(self.number(name))
+    }
+
+    /// Names the setting with the prefix that its value has.
+    fn invalid(self, name: &str, problem: &str) -> InvalidSetting {
+        let of_mechanism = prefixed(&format!("{}.{}", self.listener, self.mechanism), name);
+        let mut names = [of_mechanism, prefixed(self.listener, name)].into_iter();
+        let name = names
+            .find(|name| self.config.values.contains_key(name))
+            .unwrap_or_else(|| name.to_owned());
+        let value = self.config.values.get(&name);
+        InvalidSetting {
+            source: value.map_or(Source::Default, |(_, source)| *source),
+            name,
+            problem: problem.to_owned(),
+        }
+    }
+}
+
+/// The options `user_NAME="PASSWORD"`.
+fn plain_users(options: BTreeMap<String, String>) -> BTreeMap<String, SecretBytes> {
+    let users = options.into_iter().filter_map(|(name, password)| {
+        let user = name.strip_prefix("user_")?.to_owned();
+        Some((user, SecretBytes(password.into())))
+    });
+    users.collect()
+}

@@ -1,0 +1,153 @@
+//! The rows of the settings table for SASL, the first admin, delegation tokens and the HTTP login.
+
+use super::super::{Kind, Setting, plain};
+
+const INT_MAX: i64 = i32::MAX as i64;
+const POSITIVE: Kind = Kind::Int(1, i64::MAX);
+
+pub(in crate::settings) const SETTINGS: &[Setting] = &[
+    plain(
+        "sasl.enabled.mechanisms",
+        "SCRAM-SHA-256,SCRAM-SHA-512",
+        Kind::Text,
+        "Mechanisms that clients of a SASL listener may use: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER. GSSAPI (Kerberos) is not supported.",
+    ),
+    plain(
+        "sasl.jaas.config",
+        "",
+        Kind::Password,
+        "JAAS entry of a mechanism: user_NAME=\"PASSWORD\" options list users of PLAIN, and ssl.* options configure the connection to the JWKS endpoint of OAUTHBEARER.",
+    ),
+    plain(
+        "sasl.server.callback.handler.class",
+        "",
+        Kind::Text,
+        "Only Kafka's own handlers for PLAIN and SCRAM and its OAuthBearerValidatorCallbackHandler are accepted; none is needed.",
+    ),
+    plain(
+        "sasl.server.max.receive.size",
+        "524288",
+        Kind::Int(256, INT_MAX),
+        "Maximum size of a request before the client has logged in, in bytes.",
+    ),
+    plain(
+        "chronik.sasl.login.timeout.ms",
+        "10000",
+        Kind::Int(1, INT_MAX),
+        "Time within which a client must complete a SASL login or re-authentication, in milliseconds.",
+    ),
+    plain(
+        "connection.failed.authentication.delay.ms",
+        "100",
+        Kind::Int(0, INT_MAX),
+        "Delay before the response to a failed login, in milliseconds.",
+    ),
+    plain(
+        "connections.max.reauth.ms",
+        "0",
+        Kind::Int(-1, i64::MAX),
+        "Maximum lifetime of a SASL session, in milliseconds; the client must re-authenticate within it. 0 sets no maximum.",
+    ),
+    plain(
+        "chronik.admin.user",
+        "",
+        Kind::Text,
+        "Name of the first admin, which is a super user. Default: admin, if chronik.admin.password or its file is set.",
+    ),
+    plain(
+        "chronik.admin.password",
+        "",
+        Kind::Password,
+        "Initial password of the first admin. It becomes SCRAM credentials once; a later password change or deletion of the user stays in effect.",
+    ),
+    plain(
+        "chronik.admin.password.file",
+        "",
+        Kind::Path,
+        "File that contains chronik.admin.password.",
+    ),
+    plain(
+        "chronik.http.metrics.open",
+        "false",
+        Kind::Bool,
+        "Whether /metrics is served without a login and without ACLs. The metrics name topics and groups.",
+    ),
+    plain(
+        "sasl.oauthbearer.jwks.endpoint.url",
+        "",
+        Kind::Text,
+        "Location of the JSON Web Key Set (JWKS) that verifies OAUTHBEARER tokens: an https, http or file URL.",
+    ),
+    plain(
+        "sasl.oauthbearer.expected.issuer",
+        "",
+        Kind::Text,
+        "Value that a token's iss claim must have; required for OAUTHBEARER.",
+    ),
+    plain(
+        "sasl.oauthbearer.expected.audience",
+        "",
+        Kind::Text,
+        "Comma-separated audiences, one of which a token's aud claim must contain; required for OAUTHBEARER.",
+    ),
+    plain(
+        "sasl.oauthbearer.sub.claim.name",
+        "sub",
+        Kind::Text,
+        "Claim of a token that holds the user name.",
+    ),
+    plain(
+        "sasl.oauthbearer.clock.skew.seconds",
+        "30",
+        Kind::Int(0, INT_MAX),
+        "Allowed clock difference between the node and the identity provider, in seconds.",
+    ),
+    plain(
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+        "3600000",
+        POSITIVE,
+        "Interval between refreshes of the JWKS, in milliseconds. A token with an unknown key also causes one, at most once a second.",
+    ),
+    plain(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+        "100",
+        POSITIVE,
+        "Initial backoff after a failed fetch of the JWKS, in milliseconds.",
+    ),
+    plain(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        "10000",
+        POSITIVE,
+        "Maximum backoff after a failed fetch of the JWKS, in milliseconds.",
+    ),
+    plain(
+        "sasl.oauthbearer.jwt.validator.class",
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+        Kind::Text,
+        "Only Kafka's DefaultJwtValidator and BrokerJwtValidator are accepted.",
+    ),
+    plain(
+        "delegation.token.secret.key",
+        "",
+        Kind::Password,
+        "Secret from which the HMACs of delegation tokens are computed; use the same value on every node. Unset, delegation tokens are disabled.",
+    ),
+    plain(
+        "delegation.token.max.lifetime.ms",
+        "604800000",
+        POSITIVE,
+        "Time after its creation beyond which a delegation token cannot be renewed, in milliseconds.",
+    ),
+    plain(
+        "delegation.token.expiry.time.ms",
+        "86400000",
+        POSITIVE,
+        "Time after its creation or renewal at which a delegation token expires, in milliseconds.",
+    ),
+    plain(
+        "delegation.token.expiry.check.interval.ms",
+        "3600000",
+        POSITIVE,
+        "Interval between removals of expired delegation tokens from the metadata, in milliseconds.",
+    ),
+];

@@ -1,0 +1,104 @@
+//! Background work on credentials: creates the first admin, closes connections whose credential was
+//! revoked, and removes expired delegation tokens.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    AlterToken, ControllerRequest, ControllerResponse, CreateAdmin, Credentials, TokenChange,
+};
+use chronik_types::ChronikVersion;
+
+use crate::broker::Broker;
+use crate::security::sasl::keys;
+use crate::telemetry::health::Stage;
+
+const RETRY: Duration = Duration::from_millis(200);
+const SUBMIT_MAX: Duration = Duration::from_secs(5);
+/// How often sessions are checked for delegation tokens that have expired.
+const TOKEN_TICK: Duration = Duration::from_secs(1);
+
+/// Runs until it is aborted.
+pub(crate) async fn run(node: Arc<Broker>) {
+    tokio::join!(
+        create_admin(&node),
+        revoke_sessions(&node),
+        remove_expired_tokens(&node),
+        std::future::pending::<()>(),
+    );
+}
+
+async fn create_admin(node: &Broker) {
+    let (Some(user), Some(password)) = (&node.config.sasl.admin_user, &node.sasl.admin_password)
+    else {
+        return;
+    };
+    let credentials = node.sasl.passwords.derive_new(password.0.clone()).await;
+    let mut images = node.image.clone();
+    let mut has_level = async || {
+        let found = images.wait_for(|image| image.has_level(ChronikVersion::Security));
+        found.await.is_ok()
+    };
+    tokio::select! {
+        biased;
+        _ = has_level() => {}
+        () = node.health.reached(Stage::Ready) => {
+            tracing::warn!(event = "admin_pending", user, "the first admin cannot be created below level 3 of chronik.version; upgrade all nodes, then run `chronik cluster upgrade`");
+        }
+    }
+    let request = ControllerRequest::CreateAdmin(Box::new(CreateAdmin {
+        user: user.clone(),
+        credentials,
+        decoy_key: keys::new_decoy_key(),
+    }));
+    while has_level().await && node.is_admin_pending(&node.image()) {
+        let response = tokio::time::timeout(SUBMIT_MAX, node.controller.submit(request.clone()));
+        if let Ok(Ok((_, ControllerResponse::CreateAdmin(Ok(true))))) = response.await {
+            tracing::info!(event = "admin_created", user, "created the first admin");
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn revoke_sessions(node: &Broker) {
+    if node.config.sasl.listeners.is_empty() {
+        return;
+    }
+    let mut images = node.image.clone();
+    let mut stored = Credentials::default();
+    loop {
+        let has_tokens = stored.tokens().next().is_some();
+        let changed = async {
+            let changed = images.wait_for(|image| !image.credentials().is_shared_with(&stored));
+            changed.await.is_ok()
+        };
+        tokio::select! {
+            biased;
+            is_running = changed => if !is_running { return },
+            () = tokio::time::sleep(TOKEN_TICK), if has_tokens => {}
+        }
+        let current = || node.image().credentials().clone();
+        stored = node.sasl.sessions.revoke(current, node.env.clock.wall());
+    }
+}
+
+/// Every node does this; usually only the first one finds an expired token.
+async fn remove_expired_tokens(node: &Broker) {
+    let Some(config) = &node.config.sasl.tokens else {
+        return;
+    };
+    loop {
+        tokio::time::sleep(config.expiry_check).await;
+        loop {
+            let now = node.env.clock.wall();
+            if !(node.image().credentials().tokens()).any(|token| token.is_expired(now)) {
+                break;
+            }
+            let change = TokenChange::RemoveExpired;
+            let request = ControllerRequest::AlterToken(AlterToken { now, change });
+            // A failure leaves the tokens for the next attempt.
+            let _ = tokio::time::timeout(SUBMIT_MAX, node.controller.submit(request)).await;
+            tokio::time::sleep(TOKEN_TICK).await;
+        }
+    }
+}

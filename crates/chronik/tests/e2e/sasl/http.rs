@@ -1,0 +1,118 @@
+//! The HTTP pages need a login and obey the ACLs; the probes stay open.
+
+use super::*;
+
+pub(super) const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// Adds an ACL that allows a user an operation on a resource, by Kafka's codes.
+pub(super) fn allow(admin: &mut Client, user: &str, operation: i8, resource: (i8, &str)) {
+    let creations = vec![m::create_acls_request::AclCreation {
+        resource_type: resource.0,
+        resource_name: resource.1.into(),
+        resource_pattern_type: 3,
+        principal: format!("User:{user}").into(),
+        host: "*".into(),
+        operation,
+        permission_type: 3,
+    }];
+    let response = admin.call(&m::CreateAclsRequest { creations }, 3).unwrap();
+    assert_eq!(response.results[0].error_code, 0);
+}
+
+fn get(node: &Node, path: &str, authorization: &str) -> String {
+    let request = format!("GET {path} HTTP/1.1\r\nAuthorization: {authorization}\r\n\r\n");
+    String::from_utf8(wire::send(&node.http, request.as_bytes())).unwrap()
+}
+
+pub(super) fn status(node: &Node, path: &str, authorization: &str) -> u16 {
+    get(node, path, authorization)[9..12].parse().unwrap()
+}
+
+fn basic(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+}
+
+/// Commits an offset for the topic `orders`.
+fn commit(admin: &mut Client, group: &str) {
+    let topic = m::offset_commit_request::OffsetCommitRequestTopic {
+        name: "orders".into(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    };
+    let commit = m::OffsetCommitRequest {
+        group_id: group.into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let find = m::FindCoordinatorRequest {
+        key: group.into(),
+        ..Default::default()
+    };
+    let deadline = Instant::now() + wire::READ_MAX;
+    while admin.call(&commit, 8).unwrap().topics[0].partitions[0].error_code != 0 {
+        admin.call(&find, 3).unwrap();
+        assert!(Instant::now() < deadline);
+    }
+}
+
+#[test]
+fn pages_need_a_login_and_show_only_what_the_acls_allow() {
+    let dir = data_dir();
+    let settings = [
+        ("authorizer.class.name", AUTHORIZER),
+        ("chronik.http.metrics.open", "false"),
+        ("offsets.topic.num.partitions", "1"),
+    ];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    for path in ["/livez", "/readyz", "/caught-up", "/can-restart/99"] {
+        assert_ne!(node.get(path).unwrap().status(), Some(401), "{path}");
+    }
+    for path in ["/metrics", "/groups", "/groups/mine"] {
+        let response = node.get(path).unwrap();
+        assert_eq!(response.status(), Some(401), "{path}");
+        assert!(response.text.contains("www-authenticate: Basic"));
+        assert_eq!(status(&node, path, &basic("admin", ADMIN_PASSWORD)), 200);
+    }
+    for wrong in [
+        &basic("admin", "wrong"),
+        &basic("nobody", ""),
+        "Basic !",
+        "Bearer a.b.c",
+    ] {
+        assert_eq!(status(&node, "/metrics", wrong), 401, "{wrong}");
+    }
+
+    let mut admin = log_in(&node, "admin", ADMIN_PASSWORD);
+    let topic = m::metadata_request::MetadataRequestTopic {
+        name: Some("orders".into()),
+        ..Default::default()
+    };
+    let create = m::MetadataRequest {
+        topics: Some(vec![topic]),
+        allow_auto_topic_creation: true,
+        ..Default::default()
+    };
+    admin.call(&create, 9).unwrap();
+    commit(&mut admin, "mine");
+    commit(&mut admin, "theirs");
+    let user = basic("jaas", "jaas-hunter2");
+    let visible = || {
+        let page = get(&node, "/groups", &user);
+        ["mine", "theirs", "orders"].map(|name| page.contains(name))
+    };
+    let statuses = || ["/metrics", "/groups/mine"].map(|path| status(&node, path, &user));
+    assert_eq!((visible(), statuses()), ([false; 3], [403; 2]));
+    const DESCRIBE: i8 = 8;
+    let (topic, group, cluster) = ((2, "orders"), (3, "mine"), (4, "kafka-cluster"));
+    allow(&mut admin, "jaas", DESCRIBE, group);
+    assert_eq!((visible(), statuses()), ([true, false, false], [403, 200]));
+    allow(&mut admin, "jaas", DESCRIBE, topic);
+    allow(&mut admin, "jaas", DESCRIBE, cluster);
+    assert_eq!((visible(), statuses()), ([true, false, true], [200; 2]));
+
+    // Restarting the only node would take the topic offline.
+    let reasons = get(&node, "/can-restart", &user);
+    assert!(reasons.contains("\r\nno: "), "{reasons}");
+    assert_eq!(node.get("/can-restart").unwrap().body(), "no\n");
+}
