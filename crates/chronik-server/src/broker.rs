@@ -43,6 +43,7 @@ use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
 use crate::security::audit::Audit;
 use crate::security::sasl::Sasl;
+use crate::security::tls::NodeTls;
 use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
@@ -80,6 +81,7 @@ pub(crate) struct Broker {
     pub(crate) quorum: QuorumClient,
     pub(crate) recovery: Arc<Recovery>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) tls: NodeTls,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) refused_batches: RefusedBatches,
     /// Topics that clients asked for and that could not be created.

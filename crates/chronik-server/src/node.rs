@@ -57,8 +57,9 @@ use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::audit::Audit;
 use crate::security::sasl::Sasl;
+use crate::security::tls::NodeTls;
 use crate::settings::features;
-use crate::settings::{Endpoint, NodeConfig, Voter};
+use crate::settings::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter};
 use crate::tasks::credentials;
 use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
@@ -104,6 +105,7 @@ impl Node {
         log_levels: Arc<dyn LogLevels>,
     ) -> Result<Self, StartError> {
         let config = Arc::new(config);
+        let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
         let health = Health::new();
         let sasl = Sasl::new(&env, &config).map_err(StartError::Sasl)?;
         let mut tasks = Owners::new(&env.exit);
@@ -114,9 +116,14 @@ impl Node {
         };
         let http = match &config.http {
             Some(endpoint) => Some(
-                http::serve(endpoint, pages.clone(), &mut tasks)
-                    .await
-                    .map_err(StartError::Bind)?,
+                http::serve(
+                    endpoint,
+                    tls.listener(HTTP_LISTENER),
+                    pages.clone(),
+                    &mut tasks,
+                )
+                .await
+                .map_err(StartError::Bind)?,
             ),
             None => None,
         };
@@ -153,7 +160,11 @@ impl Node {
             env.rng.clone(),
             env.clock.clone(),
         );
-        let peers = Arc::new(peers);
+        let peer_tls = tls.context(INTERNAL_LISTENER);
+        let outgoing_tls = peer_tls
+            .clone()
+            .filter(|_| config.internal_tls >= InternalTls::Connect);
+        let peers = Arc::new(peers.with_tls(outgoing_tls));
         let reserve = config.disk_reserve_bytes;
         let disk_space = DiskSpace::new(env.clone(), data_dir.path.clone(), reserve);
         let disk_space = Arc::new(disk_space.with_journal(logs.clone()));
@@ -228,6 +239,7 @@ impl Node {
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),
             controller: ControllerClient::new(controller.clone(), raft.clone(), Arc::clone(&peers)),
             peers: Arc::clone(&peers),
+            tls,
             recovery: Arc::new(Recovery::new(
                 env.clock.clone(),
                 raft.clone(),
@@ -270,6 +282,8 @@ impl Node {
                 member,
                 cluster_id: broker.data_dir.cluster_id(),
                 secret,
+                tls: peer_tls,
+                requires_tls: broker.config.internal_tls == InternalTls::Require,
                 rng: broker.env.rng.clone(),
                 raft: raft.clone(),
                 controller,
@@ -441,6 +455,9 @@ fn run_beside(broker: &Arc<Broker>, raft: &RaftNode, tasks: &mut Owners) {
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
     tasks.spawn("audit", async move { node.audit.report_dropped().await });
+    for watcher in broker.tls.watchers(&broker.env.clock) {
+        tasks.spawn("tls reload", watcher);
+    }
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("credentials", credentials::run(Arc::clone(broker)));
     for (listener, jwks) in &broker.sasl.jwks {

@@ -1,7 +1,7 @@
 //! Between nodes: a listener and an API of its own, so that no client can pose as a replica.
 //!
 //! ```text
-//! connect ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
+//! connect ─► TLS, if set ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
 //!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each
 //! ```
 //! One connection per peer and class, so that nothing waits behind something slow of another kind.
@@ -15,6 +15,7 @@ pub(crate) mod link;
 mod peers;
 mod progress;
 mod reachability;
+pub(crate) mod transport;
 
 pub(crate) use handshake::{Identity, Secret};
 pub(crate) use peers::{LISTENER, Peers};

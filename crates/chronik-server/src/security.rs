@@ -2,3 +2,4 @@
 
 pub(crate) mod audit;
 pub(crate) mod sasl;
+pub(crate) mod tls;

@@ -36,6 +36,7 @@ pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
 pub use session_timing::SessionTiming;
 pub use spelling::without_unit;
+pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
 /// What a setting's text must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

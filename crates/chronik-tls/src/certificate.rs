@@ -41,6 +41,11 @@ impl<'a> Certificate<'a> {
         distinguished_name::common_name(self.subject)
     }
 
+    /// The start of its validity, in seconds since 1970.
+    pub fn not_before(&self) -> u64 {
+        self.not_before
+    }
+
     /// The end of its validity, in seconds since 1970.
     pub fn not_after(&self) -> u64 {
         self.not_after

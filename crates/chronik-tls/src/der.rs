@@ -46,7 +46,7 @@ impl<'a> Der<'a> {
                 let (digits, rest) = split.ok_or(StoreError::Malformed)?;
                 let length = digits
                     .iter()
-                    .fold(0, |n, digit| n << 8 | usize::from(*digit));
+                    .fold(0, |n, digit| (n << 8) | usize::from(*digit));
                 (*tag, length, rest)
             }
             _ => return Err(StoreError::Malformed),
@@ -97,7 +97,9 @@ impl<'a> Der<'a> {
     pub(crate) fn number(&mut self) -> Result<u32> {
         match self.take(INTEGER)? {
             digits if digits.len() > 4 => Err(StoreError::Malformed),
-            digits => Ok(digits.iter().fold(0, |n, digit| n << 8 | u32::from(*digit))),
+            digits => Ok(digits
+                .iter()
+                .fold(0, |n, digit| (n << 8) | u32::from(*digit))),
         }
     }
 

@@ -1,4 +1,4 @@
-//! TLS for nodes and clients: Kafka's `ssl.*` settings as rustls configurations.
+//! TLS for nodes and clients: Kafka's `ssl.*` settings as rustls configurations, and a node's connections.
 //!
 //! Key stores and trust stores are PEM or PKCS#12, and their content decides which. No error and no
 //! `Debug` output contains a key or a password.
@@ -6,18 +6,26 @@
 
 mod certificate;
 mod config;
+mod context;
 mod der;
 mod distinguished_name;
 mod error;
+mod handshake;
 mod keystore;
 mod pbe;
 mod pem;
 mod pkcs12;
+mod session;
 mod settings;
+mod stream;
 mod verify;
 
 pub use certificate::Certificate;
 pub use config::{ClientAuth, Credentials};
+pub use context::{Established, Role, TlsContext};
 pub use error::TlsError;
+pub use handshake::{HandshakeError, looks_like_tls};
 pub use rustls;
+pub use session::RECORD_BYTES;
 pub use settings::{Store, TlsSettings};
+pub use stream::{CHUNK_BYTES, ReadHalf, TlsReader, TlsWriter, WriteHalf};

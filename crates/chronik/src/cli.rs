@@ -17,6 +17,7 @@ mod record_json;
 mod reference;
 mod start;
 mod time;
+mod tls;
 mod topic;
 mod verify;
 
@@ -90,6 +91,7 @@ pub(crate) fn command() -> Command {
         .subcommand(cluster::command())
         .subcommand(log::command())
         .subcommand(config::command())
+        .subcommand(tls::command())
         .subcommand(bench::command())
         .subcommand(verify::command())
         .subcommand(completions::command())
@@ -133,6 +135,7 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args),
+        Some(("tls", args)) => tls::run(args),
         Some(("bench", args)) => bench::run(args),
         Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args),

@@ -26,6 +26,7 @@ use serde_json::Value;
 use self::login::Viewer;
 use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
+use crate::security::tls::TlsListener;
 use crate::settings::Endpoint;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::stalls::Stall;
@@ -170,13 +171,14 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
 /// Listens and serves the pages until the tasks are stopped.
 pub(crate) async fn serve(
     endpoint: &Endpoint,
+    tls: Option<Arc<TlsListener>>,
     pages: Pages,
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
     tasks.spawn(
         "http listener",
-        connections::accept(listener, router(pages)),
+        connections::accept(listener, tls, router(pages)),
     );
     Ok(address)
 }

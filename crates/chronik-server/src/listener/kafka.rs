@@ -10,6 +10,7 @@
 //! Absent: the meaning of requests.
 
 mod login;
+mod tls;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -31,7 +32,7 @@ use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
 use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
-use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation};
+use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation, TLS_CONNECTION_BYTES};
 use crate::security::sasl::failure::Failure;
 
 /// Why a connection ended.
@@ -78,6 +79,10 @@ impl End {
 /// the budget is used up, new clients wait, and clients that stall within a request are disconnected.
 pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<str>) {
     let protocol = node.config.protocol_of(&name);
+    let connection_bytes = match protocol.has_tls() {
+        true => TLS_CONNECTION_BYTES,
+        false => CONNECTION_BYTES,
+    };
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -90,7 +95,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         };
         let charge = node
             .connection_slots
-            .reserve_reported(CONNECTION_BYTES, &node.env, WaitCause::ConnectionSlot)
+            .reserve_reported(connection_bytes, &node.env, WaitCause::ConnectionSlot)
             .await
             .expect("the budget holds at least one connection");
         // A socket for both families has IPv4 addresses inside those of IPv6.
@@ -116,7 +121,9 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
 async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _charge: Reservation) {
     // Replies are written whole; waiting for more to send would only delay them.
     let _ = socket.set_nodelay(true);
-    let (read, write) = socket.into_split();
+    let Some((read, write)) = tls::open(&node, socket, &info).await else {
+        return;
+    };
     let mut connection = Connection {
         reader: FrameReader::new(
             read,
@@ -166,6 +173,8 @@ async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _char
     ) {
         // franz-go takes an orderly close after its first request for missing SASL, and gives up.
         connection.writer.reset();
+    } else {
+        connection.writer.close().await;
     }
 }
 

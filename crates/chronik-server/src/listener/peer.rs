@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::codec::Reader;
-use chronik_io::net::{OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream};
+use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::{Rng, task};
 use chronik_raft::{Member, RaftNode};
+use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
@@ -31,7 +32,7 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, HandshakeError};
-use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret};
+use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::range_fetch;
 use crate::replica::replication::follower_session;
@@ -50,6 +51,9 @@ pub(crate) struct Services {
     pub(crate) member: Member,
     pub(crate) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(crate) secret: Secret,
+    /// `None` accepts only plaintext.
+    pub(crate) tls: Option<Arc<TlsContext>>,
+    pub(crate) requires_tls: bool,
     pub(crate) rng: Rng,
     pub(crate) raft: RaftNode,
     pub(crate) controller: ControllerQueue,
@@ -120,15 +124,17 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
 
 async fn serve(
     services: &Services,
-    mut socket: TcpStream,
+    socket: TcpStream,
     unproven: (OwnedSemaphorePermit, UnauthenticatedSlot),
     permits: &Semaphore,
     nodes: &Nodes,
 ) -> Result<(), HandshakeError> {
     let _ = socket.set_nodelay(true);
+    let (tls, secret) = (services.tls.as_deref(), &services.secret);
+    let (mut socket, secret) =
+        transport::accept(socket, tls, services.requires_tls, secret).await?;
     let me = services.identity();
-    let (peer, channel) =
-        handshake::welcome(&mut socket, me, &services.secret, &services.rng).await?;
+    let (peer, channel) = handshake::welcome(&mut socket, me, &secret, &services.rng).await?;
     drop(unproven);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
@@ -138,7 +144,7 @@ async fn serve(
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
     services.peers.note_begun(peer.member.node_id);
-    let (reader, writer) = socket.into_split();
+    let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
     let ended = tokio::select! {
         ended = read(services, peer, channel, reader, answers) => ended,
@@ -158,7 +164,7 @@ async fn serve(
     ended.map_err(HandshakeError::from)
 }
 
-async fn write(mut writer: OwnedWriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
+async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
     while let Some(answer) = outbox.recv().await {
         frame::write_answer(&mut writer, &answer).await?;
     }
@@ -169,7 +175,7 @@ async fn read(
     services: &Services,
     peer: Identity,
     channel: Channel,
-    mut reader: OwnedReadHalf,
+    mut reader: ReadHalf,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     if channel == Channel::Replication {
@@ -236,7 +242,7 @@ async fn while_connected<T>(
 async fn copy(
     services: &Services,
     peer: Identity,
-    mut reader: OwnedReadHalf,
+    mut reader: ReadHalf,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let (requests, inbox) = mpsc::channel(1);

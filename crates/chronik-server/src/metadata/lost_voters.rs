@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::OpenMode;
-use chronik_io::net::TcpStream;
 use chronik_io::{Env, ExitCode};
 use chronik_raft::{Member, RaftNode};
 
 use crate::peer::Peers;
 use crate::peer::frame::{self, Reply};
 use crate::peer::link::LOST_VOTER;
+use crate::peer::transport::Stream;
 
 /// The mark, below the data directory.
 const MARK: &str = "metadata/fenced";
@@ -39,7 +39,7 @@ pub(crate) async fn until_lost(raft: &RaftNode, member: Member) {
 }
 
 /// Refuses all requests of a lost voter until its connection ends.
-pub(crate) async fn refuse(mut socket: TcpStream, member: Member) -> io::Result<()> {
+pub(crate) async fn refuse(mut socket: Stream, member: Member) -> io::Result<()> {
     tracing::warn!(event = "lost_voter_refused", %member, "refusing a voter that was given up by `chronik cluster recover`; start it with an empty data directory");
     loop {
         let reply = Reply {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_io::Clock;
-use chronik_io::net::OwnedReadHalf;
 use chronik_protocol::ApiKey;
+use chronik_tls::{ReadHalf, looks_like_tls};
 use tokio::io::{AsyncReadExt, BufReader};
 
 use super::sender_pace::SenderPace;
@@ -51,6 +51,8 @@ pub(crate) enum ReadEnd {
     Closed,
     /// The client closed within a frame, or the socket failed.
     Io(io::Error),
+    /// The connection began with a TLS handshake, on a listener without TLS.
+    Tls,
     /// A size that no frame has.
     InvalidSize(i32),
     /// More bytes than `socket.request.max.bytes` or the memory budget allows.
@@ -70,6 +72,7 @@ impl fmt::Display for ReadEnd {
         match self {
             Self::Closed => f.write_str("closed by the client"),
             Self::Io(error) => write!(f, "read failed: {error}"),
+            Self::Tls => f.write_str("the client started a TLS handshake on a listener without TLS"),
             Self::InvalidSize(size) => write!(f, "invalid request size of {size} bytes"),
             Self::TooLarge { size, max, api_key } => write!(
                 f,
@@ -90,7 +93,7 @@ impl fmt::Display for ReadEnd {
 /// The read half of a connection, between and within frames.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
-    socket: BufReader<OwnedReadHalf>,
+    socket: BufReader<ReadHalf>,
     budget: RequestBudget,
     /// Whether new clients wait for a connection.
     connections: Pressure,
@@ -141,7 +144,7 @@ fn next_capacity(size: usize, arrived: usize) -> usize {
 
 impl FrameReader {
     pub(crate) fn new(
-        socket: OwnedReadHalf,
+        socket: ReadHalf,
         clock: Clock,
         budget: RequestBudget,
         connections: Pressure,
@@ -273,6 +276,9 @@ impl FrameReader {
         let is_produce = api_key == ApiKey::Produce as i16;
         let max = self.frame_bytes_max.min(self.login_bytes_max);
         if size > max {
+            if !self.is_established && looks_like_tls(&self.head) {
+                return Err(ReadEnd::Tls);
+            }
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
         let capacity = size.min(SMALL_REQUEST_BYTES);

@@ -2,15 +2,19 @@
 //!
 //! Records go from the page cache to the socket without a copy. Where that cannot be done, as when
 //! a client is so slow that their pages are gone, they are read on a thread of the pool.
+//! With TLS they are read in chunks, together with the bytes between them, and encrypted.
 //! Absent: how long a client may take (`reply_writer`).
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 
+use bytes::Buf as _;
 use chronik_io::net::{OwnedWriteHalf, send_file};
 use chronik_io::task;
 use chronik_log::FileRegion;
 use chronik_protocol::Rope;
+use chronik_tls::{TlsWriter, WriteHalf};
 use tokio::io::AsyncWriteExt;
 
 /// So much of a file is offered to the socket at once; each page of it is looked up before.
@@ -46,8 +50,70 @@ impl Reply {
         self.rope.is_empty() && self.regions.is_empty()
     }
 
-    /// Sends as much as the socket takes at once, as soon as it takes any. Cancel-safe.
-    pub(super) async fn send(&mut self, socket: &mut OwnedWriteHalf) -> io::Result<Sent> {
+    /// Sends as much as the socket takes at once, as soon as it takes any. With TLS that is at most
+    /// `chunk_bytes`, and an empty reply flushes the socket. Cancel-safe.
+    pub(super) async fn send(
+        &mut self,
+        socket: &mut WriteHalf,
+        chunk_bytes: usize,
+    ) -> io::Result<Sent> {
+        match socket {
+            WriteHalf::Plain(socket) => self.send_plain(socket).await,
+            WriteHalf::Tls(socket) => self.send_encrypted(socket, chunk_bytes).await,
+        }
+    }
+
+    async fn send_encrypted(
+        &mut self,
+        socket: &mut TlsWriter<OwnedWriteHalf>,
+        chunk_bytes: usize,
+    ) -> io::Result<Sent> {
+        if self.is_empty() {
+            return poll_fn(|cx| socket.poll_flush(cx))
+                .await
+                .map(|()| Sent::Some);
+        }
+        let written =
+            poll_fn(|cx| socket.poll_write_with(cx, chunk_bytes, |chunk| self.fill(chunk)));
+        match written.await? {
+            0 => Ok(Sent::MustRead),
+            _ => Ok(Sent::Some),
+        }
+    }
+
+    /// Moves the next bytes into `chunk`, as far as that needs no wait for the disk. Returns how many.
+    fn fill(&mut self, chunk: &mut [u8]) -> usize {
+        let mut filled = 0;
+        while filled < chunk.len() {
+            let space = &mut chunk[filled..];
+            if !self.rope.is_empty() {
+                let count = space.len().min(self.rope.len());
+                self.rope.copy_to_slice(&mut space[..count]);
+                filled += count;
+                continue;
+            }
+            let Some((region, _)) = self.regions.front() else {
+                break;
+            };
+            let ((file, position), count) = (region.place(), space.len().min(region.len()));
+            let read = match file.read_resident(&mut space[..count], position) {
+                // Some file systems, such as tmpfs, have no `RWF_NOWAIT`.
+                Ok(None) if file.is_resident(position, count) => {
+                    file.read_at(&mut space[..count], position).map(Some)
+                }
+                read => read,
+            };
+            // `Self::read` reports errors and truncations.
+            if !read.is_ok_and(|read| read == Some(count)) || !region.is_valid() {
+                break;
+            }
+            self.advance_region(count);
+            filled += count;
+        }
+        filled
+    }
+
+    async fn send_plain(&mut self, socket: &mut OwnedWriteHalf) -> io::Result<Sent> {
         let Some((region, _)) = self.regions.front().filter(|_| self.rope.is_empty()) else {
             return match socket.write_buf(&mut self.rope).await? {
                 0 => Err(io::ErrorKind::WriteZero.into()),

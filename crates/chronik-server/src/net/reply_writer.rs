@@ -11,7 +11,8 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-use chronik_io::net::OwnedWriteHalf;
+use chronik_tls::{CHUNK_BYTES, RECORD_BYTES, WriteHalf};
+use tokio::io::AsyncWriteExt as _;
 
 use super::reply::{Reply, Sent};
 use crate::resources::memory_budget::{Budget, Pressure, Reservation};
@@ -73,7 +74,9 @@ pub(crate) struct Pools {
 
 /// The write half of a connection.
 pub(crate) struct ReplyWriter {
-    socket: OwnedWriteHalf,
+    socket: WriteHalf,
+    /// With TLS: how much of the current response is encrypted at once.
+    chunk_bytes: usize,
     pools: Pools,
     idle_max: Option<Duration>,
 }
@@ -112,9 +115,10 @@ impl Pools {
 }
 
 impl ReplyWriter {
-    pub(crate) fn new(socket: OwnedWriteHalf, pools: Pools, idle_max: Option<Duration>) -> Self {
+    pub(crate) fn new(socket: WriteHalf, pools: Pools, idle_max: Option<Duration>) -> Self {
         Self {
             socket,
+            chunk_bytes: RECORD_BYTES,
             pools,
             idle_max,
         }
@@ -122,12 +126,43 @@ impl ReplyWriter {
 
     /// Sets whether the connection ends with a TCP reset if the process is killed.
     pub(crate) fn set_reset_on_close(&self, is_on: bool) {
-        chronik_io::net::set_reset_on_close(&self.socket, is_on);
+        chronik_io::net::set_reset_on_close(self.socket.socket(), is_on);
     }
 
     /// Ends the connection with a TCP reset.
     pub(crate) fn reset(self) {
-        chronik_io::net::reset(self.socket);
+        chronik_io::net::reset(self.socket.into_socket());
+    }
+
+    /// Ends a TLS connection with `close_notify`, if the socket takes it at once.
+    pub(crate) async fn close(&mut self) {
+        if matches!(self.socket, WriteHalf::Tls(_)) {
+            tokio::select! {
+                biased;
+                _ = self.socket.shutdown() => {}
+                () = std::future::ready(()) => {}
+            }
+        }
+    }
+
+    /// The bytes of a response that the socket has not taken yet.
+    fn left(&self, reply: &Reply) -> usize {
+        reply.len() + self.socket.unsent_bytes()
+    }
+
+    fn is_sent(&self, reply: &Reply) -> bool {
+        reply.is_empty() && self.socket.unsent_bytes() == 0
+    }
+
+    /// A TLS writer keeps the rest of a chunk that its socket does not take. Large chunks save system
+    /// calls but need spare memory; without it, records are sent one by one.
+    fn reserve_chunk(&mut self, size: usize) -> Option<Reservation> {
+        let is_large = matches!(self.socket, WriteHalf::Tls(_)) && size > RECORD_BYTES;
+        let reserved = is_large
+            .then(|| self.pools.unread.try_reserve_spare(size.min(CHUNK_BYTES)))
+            .flatten();
+        self.chunk_bytes = reserved.as_ref().map_or(RECORD_BYTES, Reservation::bytes);
+        reserved
     }
 
     /// Writes a whole response. `held` is its reservation, and `holds_requests` says whether later
@@ -140,21 +175,22 @@ impl ReplyWriter {
     ) -> Result<(), WriteEnd> {
         // The whole reply: its buffer stays until its last byte is taken.
         let size = reply.len();
+        let _chunk = self.reserve_chunk(size);
         self.write_at_once(&mut reply).await?;
-        if reply.is_empty() {
+        if self.is_sent(&reply) {
             return Ok(());
         }
         let charge = self.pools.charge(held, size);
-        let charge = charge.ok_or_else(|| WriteEnd::NoRoom(reply.len()))?;
+        let charge = charge.ok_or_else(|| WriteEnd::NoRoom(self.left(&reply)))?;
         self.write_rest(reply, charge, holds_requests).await
     }
 
     /// Writes what the socket takes without waiting.
     async fn write_at_once(&mut self, reply: &mut Reply) -> Result<(), WriteEnd> {
-        while !reply.is_empty() {
+        while !self.is_sent(reply) {
             tokio::select! {
                 biased;
-                sent = reply.send(&mut self.socket) => {
+                sent = reply.send(&mut self.socket, self.chunk_bytes) => {
                     if sent.map_err(WriteEnd::Io)? == Sent::MustRead {
                         break;
                     }
@@ -175,11 +211,11 @@ impl ReplyWriter {
         // The first comes at once.
         steps.tick().await;
         let mut stalled = Duration::ZERO;
-        let mut left = reply.len();
-        while !reply.is_empty() {
+        let mut left = self.left(&reply);
+        while !self.is_sent(&reply) {
             tokio::select! {
                 biased;
-                sent = reply.send(&mut self.socket) => {
+                sent = reply.send(&mut self.socket, self.chunk_bytes) => {
                     if sent.map_err(WriteEnd::Io)? == Sent::MustRead {
                         reply.read().await.map_err(WriteEnd::Records)?;
                         // The disk's time is not the client's.
@@ -187,8 +223,9 @@ impl ReplyWriter {
                     }
                 }
                 _ = steps.tick() => {
-                    let taken = left - reply.len();
-                    left = reply.len();
+                    // Encryption adds a few bytes to what is left.
+                    let taken = left.saturating_sub(self.left(&reply));
+                    left = self.left(&reply);
                     stalled = if taken == 0 { stalled + STEP } else { Duration::ZERO };
                     if self.idle_max.is_some_and(|max| stalled >= max) {
                         return Err(WriteEnd::Stalled(stalled));

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 
 use chronik_io::net::TcpListener;
+use chronik_tls::ClientAuth;
 
 use super::StartError;
 use crate::net::bind::bind;
+use crate::security::tls::client_auth;
 use crate::settings::{Endpoint, NodeConfig};
 
 /// The Kafka listeners and their addresses, in the order of the settings.
@@ -60,7 +62,13 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
 
 pub(super) fn log_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
     for (listener, address) in config.listeners.iter().zip(kafka) {
-        tracing::info!(event = "listening", kafka = %address, listener = %listener.name, "listening for Kafka clients");
+        let protocol = config.protocol_of(&listener.name);
+        tracing::info!(event = "listening", kafka = %address, listener = %listener.name, %protocol, "listening for Kafka clients");
+        let has_certificates =
+            protocol.has_tls() && client_auth(config, &listener.name) == ClientAuth::Required;
+        if !(address.ip().is_loopback() || protocol.has_sasl() || has_certificates) {
+            tracing::warn!(event = "open_listener", kafka = %address, listener = %listener.name, %protocol, "a listener that other machines can reach accepts clients without authentication; see docs/security.md");
+        }
     }
     if let Some(address) = http {
         tracing::info!(event = "listening", http = %address, "listening for health checks");

@@ -30,6 +30,8 @@ pub enum StartError {
     Sasl(String),
     /// Other machines could reach the address for nodes, and pass for one.
     NoSecret(Endpoint),
+    /// A key store, a trust store or another TLS setting cannot be used.
+    Tls(String),
     /// An empty directory, and a list of voters that this node is not in.
     NotListed(NodeId, Vec<Voter>),
 }
@@ -47,6 +49,7 @@ impl fmt::Display for StartError {
                 dir.display()
             ),
             Self::Bind(error) => error.fmt(f),
+            Self::Tls(why) => f.write_str(why),
             Self::NoSecret(endpoint) => write!(
                 f,
                 "the internal listener {endpoint} is not on a loopback address and needs a cluster secret; give all nodes the same --cluster-secret-file"

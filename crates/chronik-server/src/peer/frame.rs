@@ -19,6 +19,8 @@ const READ_BYTES: usize = 8 << 20;
 /// Before the proof nobody sends more.
 pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 
+/// The first two bytes of a TLS connection.
+const TLS_HANDSHAKE: usize = 0x1603;
 const REQUEST_HEAD: usize = 6;
 const ANSWER_HEAD: usize = 5;
 
@@ -52,6 +54,10 @@ pub(crate) async fn read(
 ) -> io::Result<Bytes> {
     let len = from.read_u32().await? as usize;
     if len > bytes_max {
+        if len >> 16 == TLS_HANDSHAKE {
+            let why = "the peer uses TLS, and chronik.internal.tls is off on this node";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        }
         return Err(invalid("frame too long"));
     }
     let mut body = BytesMut::with_capacity(len.min(READ_BYTES));
@@ -68,7 +74,8 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), body: &[u8]) -> io
     let mut frame = BytesMut::with_capacity(4 + body.len());
     frame.put_u32(length(body.len())?);
     frame.put_slice(body);
-    to.write_all(&frame).await
+    to.write_all(&frame).await?;
+    to.flush().await
 }
 
 pub(crate) async fn read_request(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
@@ -139,7 +146,8 @@ async fn write_all(
         head.clear();
         to.write_all(piece).await?;
     }
-    to.write_all(&head).await
+    to.write_all(&head).await?;
+    to.flush().await
 }
 
 fn head<const N: usize>(frame: &mut Bytes) -> io::Result<[u8; N]> {

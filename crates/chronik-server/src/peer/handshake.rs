@@ -10,7 +10,8 @@
 //! A proof is the HMAC-SHA-256 of both hellos under the secret, with a label for each side, so that
 //! none can be used again or sent back. Without a secret (loopback only) the key is empty: the same
 //! path, and a node that has one is refused as it should be.
-//! Absent: encryption.
+//! Over TLS the proofs also cover the answerer's certificate (channel binding), so a proxy that ends
+//! TLS with another certificate cannot pass them on.
 
 use crate::settings::ANY_NODE;
 use std::fmt;
@@ -38,16 +39,35 @@ const HELLO_MAX: Duration = Duration::from_secs(5);
 
 /// What the nodes of a cluster know and nobody else.
 #[derive(Clone, Default)]
-pub(crate) struct Secret(Arc<[u8]>);
+pub(crate) struct Secret {
+    key: Arc<[u8]>,
+    /// The channel binding of one TLS connection; empty without TLS.
+    binding: Vec<u8>,
+}
 
 impl Secret {
     pub(crate) fn new(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        Self {
+            key: bytes.into(),
+            binding: Vec::new(),
+        }
+    }
+
+    /// The same secret, with proofs that are valid only on a TLS connection with this binding.
+    pub(crate) fn bound_to(&self, binding: Vec<u8>) -> Self {
+        Self {
+            key: Arc::clone(&self.key),
+            binding,
+        }
     }
 
     fn mac(&self, label: &[u8], parts: [&[u8]; 2]) -> Hmac<Sha256> {
         let mut mac =
-            Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
+            Hmac::<Sha256>::new_from_slice(&self.key).expect("HMAC takes keys of any length");
+        if !self.binding.is_empty() {
+            mac.update(b"tls");
+            mac.update(&self.binding);
+        }
         mac.update(label);
         for part in parts {
             mac.update(part);
@@ -108,7 +128,10 @@ impl fmt::Display for HandshakeError {
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error)
+        match error.kind() {
+            io::ErrorKind::Unsupported => Self::Refused(error.to_string()),
+            _ => Self::Io(error),
+        }
     }
 }
 
@@ -175,10 +198,7 @@ pub(crate) async fn welcome(
         let hello = frame::read(stream, HELLO_BYTES_MAX).await?;
         let (peer, to, channel) = read_hello(&hello)?;
         if let Err(why) = check(me, peer, to, channel) {
-            let mut refusal = vec![REFUSED];
-            refusal.extend(why.as_bytes());
-            frame::write(stream, &refusal).await?;
-            return Err(HandshakeError::Refused(why));
+            return refuse(stream, why).await;
         }
         let mut said = Writer::default();
         said.u8(VERSION);
@@ -197,7 +217,27 @@ pub(crate) async fn welcome(
     .await
 }
 
-async fn in_time<T>(
+/// Reads a hello that came without TLS, and tells the caller why it is refused.
+pub(crate) async fn refuse_plaintext<T>(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> Result<T, HandshakeError> {
+    in_time(async {
+        frame::read(stream, HELLO_BYTES_MAX).await?;
+        let why = "plaintext to a node that requires TLS: the connecting node needs chronik.internal.tls = connect or require";
+        refuse(stream, why.to_owned()).await
+    })
+    .await
+}
+
+async fn refuse<T>(
+    stream: &mut (impl AsyncWrite + Unpin),
+    why: String,
+) -> Result<T, HandshakeError> {
+    frame::write(stream, &[&[REFUSED], why.as_bytes()].concat()).await?;
+    Err(HandshakeError::Refused(why))
+}
+
+pub(super) async fn in_time<T>(
     exchange: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
     tokio::time::timeout(HELLO_MAX, exchange)
@@ -335,6 +375,23 @@ mod tests {
                 "authentication failed: the cluster secrets differ"
             );
             assert!(answered.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_proof_is_not_valid_on_another_tls_connection_or_without_tls() {
+        let (one, two) = (identity(1, 1, None), identity(2, 2, None));
+        let (secret, rng) = (Secret::new(b"s"), Rng::seeded(1));
+        for (binding, is_accepted) in [(vec![1], true), (vec![2], false), (vec![], false)] {
+            let (ours, theirs) = (secret.bound_to(vec![1]), secret.bound_to(binding));
+            let (mut a, mut b) = tokio::io::duplex(4096);
+            let calling = async {
+                let called = introduce(&mut a, one, ANY_NODE, Channel::Append, &ours, &rng).await;
+                drop(a);
+                called.is_ok()
+            };
+            let (called, answered) = tokio::join!(calling, welcome(&mut b, two, &theirs, &rng));
+            assert_eq!((called, answered.is_ok()), (is_accepted, is_accepted));
         }
     }
 

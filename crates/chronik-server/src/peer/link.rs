@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_io::net::{self, TcpStream};
+use chronik_io::net;
 use chronik_io::sync::Mutex;
 use chronik_raft::TransportError;
 use chronik_types::NodeId;
@@ -22,6 +22,7 @@ use tokio::time::MissedTickBehavior;
 use super::handshake;
 use super::peers::Caller;
 use super::progress::{ByteCount, Counted};
+use super::transport::{self, Stream};
 use super::{Channel, PeerApiKey, frame};
 
 /// Messages that may wait to be sent on one connection.
@@ -68,7 +69,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
         match connect(&caller, node, &address, channel).await {
             Ok(stream) => {
                 caller.contacts.begun(node);
-                let (reader, writer) = stream.into_split();
+                let (reader, writer) = stream.into_inner();
                 carry(reader, writer, inbox, channel, Arc::clone(&caller.fenced)).await;
                 caller.contacts.ended(node);
             }
@@ -91,17 +92,22 @@ async fn connect(
     node: NodeId,
     address: &str,
     channel: Channel,
-) -> Result<TcpStream, String> {
+) -> Result<Stream, String> {
     let connected = tokio::time::timeout(CONNECT_MAX, net::connect(address));
-    let mut stream = connected
+    let socket = connected
         .await
         .map_err(|_| "the connection attempt timed out".to_owned())?
         .map_err(|error| error.to_string())?;
     let me = caller.identity();
-    let introduced =
-        handshake::introduce(&mut stream, me, node, channel, &caller.secret, &caller.rng).await;
-    match introduced {
-        Ok(peer) => {
+    let introduced = async {
+        let tls = caller.tls.as_deref();
+        let (mut stream, secret) = transport::connect(socket, address, tls, &caller.secret).await?;
+        let peer =
+            handshake::introduce(&mut stream, me, node, channel, &secret, &caller.rng).await?;
+        Ok::<_, handshake::HandshakeError>((stream, peer))
+    };
+    match introduced.await {
+        Ok((stream, peer)) => {
             // Voters of different clusters may still talk about which one it is to be.
             if peer.cluster_id == me.cluster_id {
                 caller.contacts.agreed(address);

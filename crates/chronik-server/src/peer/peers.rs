@@ -13,6 +13,7 @@ use chronik_io::{Clock, Rng};
 use chronik_raft::{
     Address, Member, RpcClass, RpcKind, Transport, TransportError, TransportFuture,
 };
+use chronik_tls::TlsContext;
 use chronik_types::{ClusterId, DirectoryId, NodeId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, oneshot, watch};
@@ -23,7 +24,7 @@ use super::{Channel, Identity, PeerApiKey, Secret};
 
 /// The listener under which a broker registers its address for other nodes. Names of clients'
 /// listeners are in capitals.
-pub(crate) const LISTENER: &str = "chronik.internal";
+pub(crate) const LISTENER: &str = crate::settings::INTERNAL_LISTENER;
 
 /// Who calls.
 #[derive(Clone)]
@@ -31,6 +32,8 @@ pub(super) struct Caller {
     pub(super) member: Member,
     pub(super) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(super) secret: Secret,
+    /// `None` connects in plaintext.
+    pub(super) tls: Option<Arc<TlsContext>>,
     pub(super) rng: Rng,
     pub(super) contacts: Arc<Reachability>,
     /// Notified when a peer responds with [`link::LOST_VOTER`].
@@ -81,6 +84,7 @@ impl Peers {
                 member,
                 cluster_id,
                 secret,
+                tls: None,
                 rng,
                 contacts: Arc::new(Reachability::new(clock)),
                 fenced: Arc::default(),
@@ -88,6 +92,12 @@ impl Peers {
             links: Mutex::default(),
             addresses: RwLock::default(),
         }
+    }
+
+    /// Makes all connections with TLS, if there is a context.
+    pub(crate) fn with_tls(mut self, tls: Option<Arc<TlsContext>>) -> Self {
+        self.caller.tls = tls;
+        self
     }
 
     /// The same node with separate connections, and without known addresses.

@@ -12,7 +12,10 @@ use std::collections::BTreeMap;
 use chronik_types::SecurityProtocol;
 
 use super::node_config::Reader;
-use super::{Endpoint, InvalidSetting, NodeConfig, SETTINGS, Setting};
+use super::{
+    Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, InvalidSetting, NodeConfig, SETTINGS,
+    Setting,
+};
 
 const PREFIX: &str = "listener.name.";
 const PROTOCOLS: &str = "listener.security.protocol.map";
@@ -93,15 +96,36 @@ impl NodeConfig {
         names.filter(|name| name.starts_with(PREFIX))
     }
 
-    /// The prefixed names that belong to no listener of this node.
+    /// The prefixed names that belong to no listener of this node, or that set up TLS or SASL for a
+    /// listener without it.
     pub fn stray_listener_settings(&self) -> Vec<&str> {
-        let own = self.listeners.iter().map(|listener| listener.name.as_str());
-        let own: Vec<_> = own.map(Setting::scope).collect();
+        let clients = self.listeners.iter().map(|listener| {
+            let protocol = self.protocol_of(&listener.name);
+            (
+                listener.name.as_str(),
+                protocol.has_tls(),
+                protocol.has_sasl(),
+            )
+        });
+        let others = [
+            (
+                INTERNAL_LISTENER,
+                self.internal_tls != InternalTls::Off,
+                false,
+            ),
+            (HTTP_LISTENER, self.http_tls, true),
+        ];
+        let own: Vec<_> = clients.chain(others).collect();
         let is_used = |(scope, row): (&str, &Setting)| {
-            let has_mechanism = row.name.contains("sasl.") || row.name.contains(".reauth.");
-            own.iter()
-                .filter_map(|own| scope.strip_prefix(own))
-                .any(|rest| rest.is_empty() || (has_mechanism && rest.starts_with('.')))
+            let is_tls = row.name.starts_with("ssl.") || row.name.starts_with("chronik.ssl.");
+            let is_sasl = row.name.contains("sasl.") || row.name.contains(".reauth.");
+            own.iter().any(|&(name, has_tls, has_sasl)| {
+                match scope.strip_prefix(&Setting::scope(name)) {
+                    Some(rest) if is_sasl => has_sasl && (rest.is_empty() || rest.starts_with('.')),
+                    Some("") => has_tls || !is_tls,
+                    _ => false,
+                }
+            })
         };
         let names = self.prefixed_names();
         names
@@ -134,10 +158,6 @@ impl Reader<'_> {
                 );
                 return Err(self.invalid(PROTOCOLS, &text));
             };
-            if protocol.has_tls() {
-                let text = format!("{name} uses {protocol}, and TLS is not supported yet");
-                return Err(self.invalid("listeners", &text));
-            }
             protocols.insert(name.clone(), protocol);
         }
         Ok(protocols)
@@ -207,6 +227,7 @@ mod tests {
     fn a_prefix_overrides_the_plain_name_in_any_spelling_and_passwords_stay_hidden() {
         let config = resolve(&[
             ("listeners", "MY_NET://h:1,LAB://h:2"),
+            (PROTOCOLS, "MY_NET:PLAINTEXT,LAB:SSL"),
             ("ssl.key.password", "plain"),
             ("listener.name.MY-net.ssl.key.password", "own"),
             ("listener.name.lab.scram.sha.256.ssl.key.password", "deep"),
@@ -227,7 +248,10 @@ mod tests {
                 .collect::<Vec<_>>(),
             [""; 3]
         );
-        let stray = ["listener.name.lab.scram.sha.256.ssl.key.password"];
+        let stray = [
+            "listener.name.lab.scram.sha.256.ssl.key.password",
+            "listener.name.my.net.ssl.key.password",
+        ];
         assert_eq!(config.stray_listener_settings(), stray);
     }
 

@@ -10,7 +10,7 @@ use chronik_controller::acl::AuthorizerConfig;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
 
-use super::{SessionTiming, Voter};
+use super::{InternalTls, SessionTiming, Voter};
 
 use super::cluster::check_secret;
 use super::listeners::prefixed;
@@ -31,6 +31,10 @@ pub struct NodeConfig {
     pub http: Option<Endpoint>,
     /// `chronik.internal.listener`: opened only where there are other nodes.
     pub internal: Option<Endpoint>,
+    /// `chronik.internal.tls`
+    pub internal_tls: InternalTls,
+    /// `chronik.http.tls`
+    pub http_tls: bool,
     /// `chronik.voters`: those that form a new cluster; empty for a node of its own. This node may be
     /// missing where it is in a cluster already, or joins one.
     pub voters: Vec<Voter>,
@@ -241,6 +245,8 @@ impl NodeConfig {
             advertised,
             http,
             internal: Some(cluster.internal),
+            internal_tls: read.parsed("chronik.internal.tls")?,
+            http_tls: read.parsed("chronik.http.tls")?,
             voters: cluster.voters,
             form_with_majority: read.parsed("chronik.form.with.majority")?,
             join: cluster.join,

@@ -1,6 +1,40 @@
-//! The rows of the settings table for listener protocols and TLS.
+//! The settings of listener protocols and TLS.
+
+use std::str::FromStr;
 
 use super::{Kind, Setting, plain};
+
+/// The name of the internal listener in a prefix: `listener.name.chronik.internal.`.
+pub const INTERNAL_LISTENER: &str = "chronik.internal";
+/// The name of the HTTP listener in a prefix.
+pub const HTTP_LISTENER: &str = "chronik.http";
+
+/// `chronik.internal.tls`. Nodes with neighbouring values can talk to each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum InternalTls {
+    /// Plaintext only.
+    Off,
+    /// Accepts both, and connects in plaintext.
+    Accept,
+    /// Accepts both, and connects with TLS.
+    Connect,
+    /// TLS only.
+    Require,
+}
+
+impl FromStr for InternalTls {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text {
+            "off" => Ok(Self::Off),
+            "accept" => Ok(Self::Accept),
+            "connect" => Ok(Self::Connect),
+            "require" => Ok(Self::Require),
+            _ => Err(()),
+        }
+    }
+}
 
 const STORE_TYPE: Kind = Kind::Choice(&["JKS", "PKCS12", "PEM"]);
 const PRINCIPAL_BUILDER: &str =
@@ -13,6 +47,18 @@ pub(super) const SETTINGS: &[Setting] = &[
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         Kind::Text,
         "Security protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs no entry; while the map is not set, any other listener is PLAINTEXT.",
+    ),
+    plain(
+        "chronik.internal.tls",
+        "off",
+        Kind::Choice(&["off", "accept", "connect", "require"]),
+        "TLS between nodes: off; accept (accept both, connect in plaintext); connect (accept both, connect with TLS); or require. On a running cluster, go one step per rolling restart.",
+    ),
+    plain(
+        "chronik.http.tls",
+        "false",
+        Kind::Bool,
+        "Whether the HTTP listener serves HTTPS instead of HTTP.",
     ),
     plain(
         "ssl.keystore.location",
@@ -84,7 +130,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "ssl.client.auth",
         "none",
         Kind::Choice(&["required", "requested", "none"]),
-        "Whether clients must or may present a certificate (mutual TLS). On a SASL_SSL listener it applies only with the listener's prefix, as in Kafka.",
+        "Whether clients must or may present a certificate (mutual TLS). On a SASL_SSL listener, as in Kafka, and on the HTTP listener it applies only with the listener's prefix.",
     ),
     plain(
         "ssl.principal.mapping.rules",

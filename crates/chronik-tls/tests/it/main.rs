@@ -1,3 +1,4 @@
 //! Tests with stores that openssl and keytool have written.
 
 mod stores;
+mod stream;

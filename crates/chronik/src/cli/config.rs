@@ -4,12 +4,13 @@ mod cluster_wide;
 mod import;
 mod in_words;
 
+use chronik_io::ExitCode;
 use chronik_server::settings::SETTINGS;
 use clap::{Arg, ArgMatches, Command, ValueHint};
 
 use super::given::{self, with_settings};
 use super::output::Output;
-use super::{Outcome, cluster};
+use super::{Failure, Outcome, cluster};
 
 pub(super) use cluster_wide::remarks;
 
@@ -50,6 +51,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
             let found = given::read(Some(path.as_str()), args)?;
+            chronik_server::check_tls(&found.config)
+                .map_err(|why| Failure::new(ExitCode::Usage, why))?;
             let mut out = Output::new();
             out.line(&format!("{path}: {} settings, valid", found.in_file))?;
             out.bytes(in_words::of(&found.config).as_bytes())?;

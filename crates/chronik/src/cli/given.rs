@@ -160,7 +160,7 @@ fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
     paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
     let config = resolve(given).map_err(invalid)?;
     for name in config.stray_listener_settings() {
-        remarks.push(format!("{name} is ignored: this node has no such listener"));
+        remarks.push(format!("{name} is ignored: this node has no such listener, or its security protocol does not use the setting"));
     }
     for name in SINGLE_ADDRESSES {
         if kafka::items(config.text(name)).count() > 1 {

@@ -70,9 +70,10 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>) -> Outcome {
             | StartError::Metadata(_)
             | StartError::NoMetadata(_) => ExitCode::DataDirectory,
             StartError::Bind(_) => ExitCode::Address,
-            StartError::Sasl(_) | StartError::NoSecret(_) | StartError::NotListed(..) => {
-                ExitCode::Usage
-            }
+            StartError::Sasl(_)
+            | StartError::Tls(_)
+            | StartError::NoSecret(_)
+            | StartError::NotListed(..) => ExitCode::Usage,
         };
         Failure::new(code, error.to_string())
     })?;

@@ -22,6 +22,7 @@ mod scenarios;
 mod scripts;
 mod status;
 mod throttles;
+mod tls;
 mod watch;
 mod workload;
 

@@ -27,6 +27,7 @@ mod sasl;
 mod small_volumes;
 mod stalls;
 mod stop;
+mod tls;
 mod traffic;
 mod verify;
 mod wire;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
+use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -20,7 +21,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
 use super::login::Client;
+use crate::security::tls::TlsListener;
+use crate::settings::HTTP_LISTENER;
 
+const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
 const CONNECTIONS_MAX: usize = 128;
 /// The size of a request's line and headers.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -42,7 +46,7 @@ impl Drop for Connection {
 }
 
 /// Accepts and serves connections until it is aborted.
-pub(super) async fn accept(listener: TcpListener, router: Router) {
+pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>, router: Router) {
     let mut open: VecDeque<Connection> = VecDeque::new();
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -65,8 +69,39 @@ pub(super) async fn accept(listener: TcpListener, router: Router) {
             open.remove(oldest);
         }
         let has_request = Arc::new(AtomicBool::new(false));
-        let router = router.clone().layer(Extension(Client::new(peer, None)));
-        let served = serve(socket, router, Arc::clone(&has_request));
+        let (tls, router, flag) = (tls.clone(), router.clone(), Arc::clone(&has_request));
+        let served = async move {
+            let (mut read, write) = socket.into_split();
+            let halves = match tls {
+                Some(tls) => match tls.context.accept(read, write).await {
+                    Ok(established) => {
+                        let principal = established
+                            .peer_subject
+                            .and_then(|subject| tls.principal(&subject));
+                        Ok((established.reader, established.writer, principal))
+                    }
+                    Err(HandshakeError::Closed) => return,
+                    Err(error) => Err(error.to_string()),
+                },
+                None => {
+                    let mut first = [0];
+                    match tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await {
+                        Ok(Ok(_)) if looks_like_tls(&first) => Err(UNEXPECTED_TLS.to_owned()),
+                        Ok(Ok(_)) => Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)),
+                        Ok(Err(_)) | Err(_) => return,
+                    }
+                }
+            };
+            match halves {
+                Ok((read, write, principal)) => {
+                    let router = router.layer(Extension(Client::new(peer, principal)));
+                    serve(tokio::io::join(read, write), router, flag).await;
+                }
+                Err(error) => {
+                    tracing::warn!(event = "tls_handshake_failed", %peer, listener = HTTP_LISTENER, error, "closing a connection: the TLS handshake failed");
+                }
+            }
+        };
         open.push_back(Connection {
             task: task::spawn_isolated(served, || ()),
             has_request,

@@ -22,6 +22,7 @@ pub(super) async fn render(node: &Broker) -> String {
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.image_age().add_metrics(&mut scrape);
+    node.tls.add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);
     node.sasl.metrics.add_metrics(&mut scrape);
     let usage = task::blocking(ProcessUsage::read).await;

@@ -260,14 +260,14 @@ mod tests {
 
     #[test]
     fn a_security_section_is_kept_as_it_is() {
-        let text = "listeners=LAB://:9095\nlistener.security.protocol.map=LAB:PLAINTEXT,OFFICE:SSL\n\
+        let text = "listeners=LAB://:9095,OFFICE://:9096\nlistener.security.protocol.map=LAB:PLAINTEXT,OFFICE:SSL\n\
                     ssl.keystore.location=/etc/node.jks\nssl.keystore.password=a\"b${c\n\
                     listener.name.lab.ssl.client.auth=required\n";
         let (toml, remarks) = imported(text);
         expect![[r#"
             "listener.name.lab.ssl.client.auth" = "required"
             "listener.security.protocol.map" = "LAB:PLAINTEXT,OFFICE:SSL"
-            "listeners" = "LAB://:9095"
+            "listeners" = "LAB://:9095,OFFICE://:9096"
             "ssl.keystore.location" = "/etc/node.jks"
             "ssl.keystore.password" = 'a"b${c'
         "#]]
@@ -279,6 +279,30 @@ mod tests {
         assert!(
             error.contains("backslash") && !error.contains("hidden"),
             "{error}"
+        );
+    }
+
+    #[test]
+    fn tls_between_kafkas_nodes_becomes_tls_between_these() {
+        let secret = ("chronik.cluster.secret.file", "/etc/secret");
+        let cluster = format!("{COMBINED}controller.quorum.voters={VOTERS}\n");
+        let required = r#""chronik.internal.tls" = "require""#;
+        let copied = r#""listener.name.chronik.internal.ssl.keystore.location" = "/own.p12""#;
+        for secured in [
+            "listener.security.protocol.map=CONTROLLER:SSL\nlistener.name.controller.ssl.keystore.location=/own.p12",
+            "security.inter.broker.protocol=SSL\nlistener.name.ssl.ssl.keystore.location=/own.p12",
+        ] {
+            let toml = with_flags(&format!("{cluster}{secured}"), &[secret])
+                .unwrap()
+                .toml;
+            assert!(toml.contains(required) && toml.contains(copied), "{toml}");
+            assert!(!toml.contains("name.controller."), "{toml}");
+        }
+        assert!(
+            !with_flags(&cluster, &[secret])
+                .unwrap()
+                .toml
+                .contains("tls")
         );
     }
 

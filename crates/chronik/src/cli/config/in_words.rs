@@ -3,7 +3,8 @@
 //! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
 use chronik_server::Voter;
-use chronik_server::settings::NodeConfig;
+use chronik_server::settings::{InternalTls, NodeConfig};
+use chronik_types::SecurityProtocol;
 
 /// Data directory, listeners and cluster membership, a sentence each.
 pub(super) fn of(config: &NodeConfig) -> String {
@@ -14,12 +15,26 @@ pub(super) fn of(config: &NodeConfig) -> String {
     );
     for listener in &config.listeners {
         let told = config.told_of(listener);
+        let secured = match config.protocol_of(&listener.name) {
+            SecurityProtocol::Plaintext => String::new(),
+            protocol => format!(" ({protocol})"),
+        };
         text += &match told == listener {
-            true => format!("Client listener: {listener}.\n"),
-            false => format!("Client listener: {listener}, advertised as {told}.\n"),
+            true => format!("Client listener: {listener}{secured}.\n"),
+            false => format!("Client listener: {listener}{secured}, advertised as {told}.\n"),
         };
     }
     text += &cluster(config);
+    text += match config.internal_tls {
+        InternalTls::Off => "",
+        InternalTls::Accept => {
+            "It accepts TLS from other nodes, but connects to them in plaintext.\n"
+        }
+        InternalTls::Connect => {
+            "It connects to other nodes with TLS, but still accepts plaintext.\n"
+        }
+        InternalTls::Require => "All connections between nodes use TLS.\n",
+    };
     text
 }
 

@@ -8,6 +8,8 @@ use chronik_server::settings::{
     nearest, without_unit,
 };
 
+mod internal_security;
+
 use super::Given;
 
 const LISTENERS: &str = "listeners";
@@ -18,8 +20,10 @@ const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const ZOOKEEPER: &str = "zookeeper.connect";
 /// The names, other than those of [`RENAMED`], that a translation removes.
-const TRANSLATED: [&str; 6] = [
+const TRANSLATED: [&str; 8] = [
     "log.dir",
+    internal_security::INTER_BROKER_LISTENER,
+    internal_security::INTER_BROKER_PROTOCOL,
     CONTROLLER_NAMES,
     ROLES,
     VOTERS,
@@ -79,6 +83,7 @@ impl Translation<'_> {
                 }
             }
         }
+        self.internal_security()?;
         self.given
             .retain(|(name, ..)| !TRANSLATED.contains(&name.as_str()));
         Ok(self.given)

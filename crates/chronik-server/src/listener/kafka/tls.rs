@@ -1,0 +1,93 @@
+//! The TLS handshake of a Kafka client's connection, and the principal of its certificate.
+
+use std::time::Duration;
+
+use chronik_io::net::TcpStream;
+use chronik_tls::{HandshakeError, ReadHalf, WriteHalf};
+use chronik_types::Principal;
+
+use crate::api::ConnectionInfo;
+use crate::broker::Broker;
+use crate::security::audit::Caller;
+use crate::security::tls::TlsListener;
+
+/// A client certificate in the audit log.
+const MECHANISM: &str = "SSL";
+/// While other clients wait for a connection, a handshake is given up after this long.
+const PRESSED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The halves of a new connection, after the handshake if its listener has TLS. `None` if the
+/// connection is to be closed; the reason is logged.
+pub(super) async fn open(
+    node: &Broker,
+    socket: TcpStream,
+    info: &ConnectionInfo,
+) -> Option<(ReadHalf, WriteHalf)> {
+    if !info.protocol.has_tls() {
+        let (read, write) = socket.into_split();
+        return Some((ReadHalf::Plain(read), WriteHalf::Plain(write)));
+    }
+    let tls = node.tls.listener(&info.listener);
+    let tls = tls.expect("a node with a TLS listener has loaded its key store");
+    // Boxed, so that the task of a connection does not carry the handshake's state for life.
+    match Box::pin(handshake(node, &tls, socket, info)).await {
+        Ok(halves) => return Some(halves),
+        Err(None) => node.metrics.connection_closed(false),
+        Err(Some(error)) => {
+            node.metrics.connection_closed(true);
+            tracing::warn!(event = "tls_handshake_failed", peer = %info.peer, listener = %info.listener, error, "closing a connection: the TLS handshake failed");
+        }
+    }
+    None
+}
+
+/// The error is `None` for a connection that sent nothing.
+async fn handshake(
+    node: &Broker,
+    tls: &TlsListener,
+    socket: TcpStream,
+    info: &ConnectionInfo,
+) -> Result<(ReadHalf, WriteHalf), Option<String>> {
+    let (read, write) = socket.into_split();
+    let pressed = async {
+        tokio::time::sleep(PRESSED_TIMEOUT).await;
+        node.connection_slots.pressure().until_on().await;
+    };
+    let established = tokio::select! {
+        biased;
+        established = tls.context.accept(read, write) => established,
+        () = pressed => Err(HandshakeError::TimedOut),
+    };
+    let anonymous = Principal::anonymous();
+    let refuse = |subject: Option<&str>, reason: String| {
+        node.audit
+            .login_failed(caller_of(info, &anonymous), MECHANISM, subject, &reason);
+        Some(reason)
+    };
+    let established = established.map_err(|error| match error {
+        HandshakeError::Closed => None,
+        error if error.is_of_peer_certificate() => refuse(None, error.to_string()),
+        error => Some(error.to_string()),
+    })?;
+    // On a SASL listener the login decides the principal.
+    if let Some(subject) = established
+        .peer_subject
+        .filter(|_| !info.protocol.has_sasl())
+    {
+        let Some(principal) = tls.principal(&subject) else {
+            let reason = format!("no rule of ssl.principal.mapping.rules matches {subject}");
+            return Err(refuse(Some(&subject), reason));
+        };
+        node.audit.login(caller_of(info, &principal), MECHANISM);
+        *info.principal.lock() = principal;
+    }
+    Ok((established.reader, established.writer))
+}
+
+fn caller_of<'a>(info: &'a ConnectionInfo, principal: &'a Principal) -> Caller<'a> {
+    Caller {
+        principal,
+        peer: info.peer,
+        listener: &info.listener,
+    }
+}

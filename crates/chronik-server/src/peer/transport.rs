@@ -1,0 +1,92 @@
+//! A connection between nodes, plain or with TLS, up to the handshake with the cluster secret.
+//!
+//! One port serves both while a cluster switches: a plain connection begins with a zero byte.
+
+use std::io;
+
+use chronik_io::net::TcpStream;
+use chronik_tls::{Established, ReadHalf, TlsContext, WriteHalf, looks_like_tls};
+use tokio::io::Join;
+
+use super::Secret;
+use super::handshake::{self, HandshakeError};
+
+/// Both halves of a connection.
+pub(crate) type Stream = Join<ReadHalf, WriteHalf>;
+
+type Halves = Established<chronik_io::net::OwnedReadHalf, chronik_io::net::OwnedWriteHalf>;
+
+/// The stream of a connection to `address`, and the secret for its handshake.
+pub(super) async fn connect(
+    socket: TcpStream,
+    address: &str,
+    tls: Option<&TlsContext>,
+    secret: &Secret,
+) -> Result<(Stream, Secret), HandshakeError> {
+    let Some(tls) = tls else {
+        return Ok((plain(socket), secret.clone()));
+    };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let (host, (read, write)) = (host.trim_matches(['[', ']']), socket.into_split());
+    let connected = async {
+        tls.connect(host, read, write).await.map_err(|error| match error {
+            chronik_tls::HandshakeError::Closed => HandshakeError::Refused(
+                "the node closed a TLS connection at once; check that its chronik.internal.tls is not off".to_owned(),
+            ),
+            error => failed(error),
+        })
+    };
+    Ok(encrypted(
+        handshake::in_time(Box::pin(connected)).await?,
+        secret,
+    ))
+}
+
+/// The stream of an accepted connection, and the secret for its handshake.
+pub(crate) async fn accept(
+    socket: TcpStream,
+    tls: Option<&TlsContext>,
+    requires_tls: bool,
+    secret: &Secret,
+) -> Result<(Stream, Secret), HandshakeError> {
+    let Some(tls) = tls else {
+        return Ok((plain(socket), secret.clone()));
+    };
+    let accepted = async {
+        let (mut read, write) = socket.into_split();
+        let mut first = [0];
+        read.peek(&mut first).await?;
+        if looks_like_tls(&first) {
+            return Ok(encrypted(
+                tls.accept(read, write).await.map_err(failed)?,
+                secret,
+            ));
+        }
+        let mut stream = tokio::io::join(ReadHalf::Plain(read), WriteHalf::Plain(write));
+        match requires_tls {
+            true => handshake::refuse_plaintext(&mut stream).await,
+            false => Ok((stream, secret.clone())),
+        }
+    };
+    handshake::in_time(Box::pin(accepted)).await
+}
+
+fn plain(socket: TcpStream) -> Stream {
+    let (read, write) = socket.into_split();
+    tokio::io::join(ReadHalf::Plain(read), WriteHalf::Plain(write))
+}
+
+fn encrypted(established: Halves, secret: &Secret) -> (Stream, Secret) {
+    let stream = tokio::io::join(established.reader, established.writer);
+    (stream, secret.bound_to(established.binding))
+}
+
+fn failed(error: chronik_tls::HandshakeError) -> HandshakeError {
+    use chronik_tls::HandshakeError as Tls;
+    match error {
+        Tls::Closed => HandshakeError::Io(io::ErrorKind::UnexpectedEof.into()),
+        Tls::Io(error) => HandshakeError::Io(error),
+        Tls::TimedOut => HandshakeError::TimedOut,
+        Tls::NotTls | Tls::Refused(_) => HandshakeError::Refused(format!("TLS: {error}")),
+    }
+}

@@ -1,0 +1,228 @@
+//! The state of one TLS connection, without I/O, on rustls's unbuffered API.
+//!
+//! The caller provides the buffers, so a session at a record boundary holds none.
+
+use std::io;
+
+use rustls::client::UnbufferedClientConnection;
+use rustls::server::UnbufferedServerConnection;
+use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
+use rustls::{CommonState, Error};
+use tokio::io::ReadBuf;
+
+/// The most plaintext in one record.
+pub const RECORD_BYTES: usize = 16 << 10;
+/// The most that one record adds to its plaintext, for the supported cipher suites.
+pub(crate) const RECORD_OVERHEAD: usize = 29;
+/// The most bytes of an incomplete record or handshake message. Java's limit for a message is 32 KiB.
+pub(crate) const INCOMING_BYTES_MAX: usize = 36 << 10;
+/// The most bytes of alerts and key updates that may wait for the next write.
+pub(crate) const CONTROL_BYTES_MAX: usize = 1 << 10;
+
+/// One end of a connection.
+pub(crate) enum Engine {
+    Client(Box<UnbufferedClientConnection>),
+    Server(Box<UnbufferedServerConnection>),
+}
+
+/// See the module's documentation.
+pub(crate) struct Session {
+    engine: Engine,
+    /// Received bytes that are not processed yet.
+    pub(crate) incoming: Vec<u8>,
+    pub(crate) output: Output,
+    /// The first error; nothing is processed after it.
+    failure: Option<Error>,
+}
+
+/// What processing has produced.
+#[derive(Default)]
+pub(crate) struct Output {
+    /// Decrypted bytes for which the reader had no space, from `plaintext_start` on.
+    plaintext: Vec<u8>,
+    plaintext_start: usize,
+    /// Handshake messages and alerts, which must be sent before any later record.
+    pub(crate) control: Vec<u8>,
+    pub(crate) is_peer_closed: bool,
+}
+
+/// What to do once all received records are processed.
+enum Then<'a> {
+    Nothing,
+    Encrypt(&'a [u8], &'a mut [u8]),
+    Close(&'a mut [u8]),
+}
+
+impl Session {
+    pub(crate) fn new(engine: Engine) -> Self {
+        Self {
+            engine,
+            incoming: Vec::new(),
+            output: Output::default(),
+            failure: None,
+        }
+    }
+
+    pub(crate) fn state(&self) -> &CommonState {
+        match &self.engine {
+            Engine::Client(connection) => connection,
+            Engine::Server(connection) => connection,
+        }
+    }
+
+    /// Processes [`Self::incoming`] during the handshake.
+    pub(crate) fn advance(&mut self) -> Result<(), Error> {
+        self.run_on_incoming(Then::Nothing).map(drop)
+    }
+
+    /// Decrypts `bytes`, which begin with [`Self::incoming`], into `to`, and keeps what is left of both.
+    pub(crate) fn decrypt(&mut self, bytes: &mut [u8], to: &mut ReadBuf<'_>) -> io::Result<()> {
+        let (consumed, _) = self.run(bytes, to, Then::Nothing).map_err(invalid)?;
+        self.incoming = bytes[consumed..].to_vec();
+        match self.output.control.len() > CONTROL_BYTES_MAX {
+            true => Err(io::Error::other(
+                "the peer sends too many TLS control messages",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Encrypts `plain` into `to`; returns the length of the records.
+    pub(crate) fn encrypt(&mut self, plain: &[u8], to: &mut [u8]) -> io::Result<usize> {
+        self.run_on_incoming(Then::Encrypt(plain, to))
+            .map_err(invalid)
+    }
+
+    /// Writes `close_notify` into `to`; returns its length.
+    pub(crate) fn close(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        self.run_on_incoming(Then::Close(to)).map_err(invalid)
+    }
+
+    /// rustls refers to the fragments of a handshake message by position, so it always gets `incoming`.
+    fn run_on_incoming(&mut self, then: Then<'_>) -> Result<usize, Error> {
+        let mut incoming = std::mem::take(&mut self.incoming);
+        let (consumed, written) = self.run(&mut incoming, &mut ReadBuf::new(&mut []), then)?;
+        if consumed < incoming.len() {
+            incoming.drain(..consumed);
+            self.incoming = incoming;
+        }
+        Ok(written)
+    }
+
+    /// Returns the bytes consumed from `bytes`, and those that `then` wrote.
+    fn run(
+        &mut self,
+        bytes: &mut [u8],
+        to: &mut ReadBuf<'_>,
+        mut then: Then<'_>,
+    ) -> Result<(usize, usize), Error> {
+        let mut consumed = 0;
+        // After a failure, only the alert that reports it is fetched.
+        while self.failure.is_none() || self.state().wants_write() {
+            let rest = &mut bytes[consumed..];
+            let (discard, step) = match &mut self.engine {
+                Engine::Client(end) => {
+                    self.output
+                        .step(end.process_tls_records(rest), to, &mut then)
+                }
+                Engine::Server(end) => {
+                    self.output
+                        .step(end.process_tls_records(rest), to, &mut then)
+                }
+            };
+            consumed += discard;
+            match (step, &self.failure) {
+                (Ok(None), _) => {}
+                (Ok(Some(written)), None) => return Ok((consumed, written)),
+                (Err(error), None) => self.failure = Some(error),
+                (_, Some(_)) => break,
+            }
+        }
+        Err(self.failure.clone().expect("only a failure ends the loop"))
+    }
+}
+
+impl Output {
+    /// Moves kept plaintext to a reader.
+    pub(crate) fn read(&mut self, to: &mut ReadBuf<'_>) {
+        let kept = &self.plaintext[self.plaintext_start..];
+        let count = kept.len().min(to.remaining());
+        to.put_slice(&kept[..count]);
+        self.plaintext_start += count;
+        if self.plaintext_start == self.plaintext.len() {
+            (self.plaintext, self.plaintext_start) = (Vec::new(), 0);
+        }
+    }
+
+    /// Handles one state. Returns the bytes to discard and, if it was the last state, the bytes written.
+    fn step<Data>(
+        &mut self,
+        status: UnbufferedStatus<'_, '_, Data>,
+        to: &mut ReadBuf<'_>,
+        then: &mut Then<'_>,
+    ) -> (usize, Result<Option<usize>, Error>) {
+        let UnbufferedStatus { mut discard, state } = status;
+        let general = |error: &dyn std::error::Error| Error::General(error.to_string());
+        let handle = || match (state?, then) {
+            (ConnectionState::ReadTraffic(mut traffic), _) => {
+                while let Some(record) = traffic.next_record().transpose()? {
+                    discard += record.discard;
+                    let (fitting, rest) = record
+                        .payload
+                        .split_at(record.payload.len().min(to.remaining()));
+                    to.put_slice(fitting);
+                    self.plaintext.extend_from_slice(rest);
+                }
+                Ok(None)
+            }
+            (ConnectionState::EncodeTlsData(mut data), _) => {
+                let start = self.control.len();
+                if let Err(EncodeError::InsufficientSize(size)) = data.encode(&mut []) {
+                    self.control.resize(start + size.required_size, 0);
+                    data.encode(&mut self.control[start..])
+                        .map_err(|error| general(&error))?;
+                }
+                Ok(None)
+            }
+            (ConnectionState::TransmitTlsData(data), _) => {
+                data.done();
+                Ok(None)
+            }
+            (ConnectionState::PeerClosed, _) => {
+                self.is_peer_closed = true;
+                Ok(None)
+            }
+            (ConnectionState::WriteTraffic(mut traffic), Then::Encrypt(plain, records)) => {
+                let (start, rest) = self.flush_control(records)?;
+                let written = traffic
+                    .encrypt(plain, rest)
+                    .map_err(|error| general(&error))?;
+                Ok(Some(start + written))
+            }
+            (ConnectionState::WriteTraffic(mut traffic), Then::Close(records)) => {
+                let (start, rest) = self.flush_control(records)?;
+                let written = traffic
+                    .queue_close_notify(rest)
+                    .map_err(|error| general(&error))?;
+                Ok(Some(start + written))
+            }
+            (_, Then::Encrypt(..)) => Err(Error::General("the connection is closed".to_owned())),
+            _ => Ok(Some(0)),
+        };
+        let step = handle();
+        (discard, step)
+    }
+
+    /// Moves the control messages to the start of `records`; returns their length and the rest.
+    fn flush_control<'a>(&mut self, records: &'a mut [u8]) -> Result<(usize, &'a mut [u8]), Error> {
+        let control = std::mem::take(&mut self.control);
+        let split = records.split_at_mut_checked(control.len());
+        let (start, rest) = split.ok_or(Error::EncryptError)?;
+        start.copy_from_slice(&control);
+        Ok((control.len(), rest))
+    }
+}
+
+fn invalid(error: Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

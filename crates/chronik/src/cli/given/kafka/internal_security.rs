@@ -1,0 +1,102 @@
+//! Carries the security of Kafka's controller and inter-broker listeners over to the internal
+//! listener, which does the work of both: if either has TLS, nodes require TLS.
+
+use chronik_server::settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
+use chronik_types::SecurityProtocol;
+
+use super::{CONTROLLER_NAMES, Translation, items};
+
+pub(super) const INTER_BROKER_LISTENER: &str = "inter.broker.listener.name";
+pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+const PROTOCOLS: &str = "listener.security.protocol.map";
+const INTERNAL_TLS: &str = "chronik.internal.tls";
+
+impl Translation<'_> {
+    pub(super) fn internal_security(&mut self) -> Result<(), String> {
+        let map = parse_protocol_map(self.text(PROTOCOLS));
+        let map = map.map_err(|why| format!("{PROTOCOLS}: {why}"))?;
+        let controller = items(self.text(CONTROLLER_NAMES)).next();
+        let controller = controller.unwrap_or("CONTROLLER").to_ascii_uppercase();
+        let named = [INTER_BROKER_LISTENER, INTER_BROKER_PROTOCOL].map(|name| self.text(name));
+        let inter_broker = named.iter().find(|name| !name.is_empty());
+        let inter_broker = inter_broker.map(|name| name.to_ascii_uppercase());
+        let has_others =
+            !(self.text("chronik.voters").is_empty() && self.text("chronik.join").is_empty());
+        let names = std::iter::once(controller.clone())
+            .chain(inter_broker)
+            .filter(|_| has_others);
+        let listeners: Vec<_> = names
+            .filter_map(|name| {
+                Some((
+                    map.get(&name)
+                        .copied()
+                        .or_else(|| SecurityProtocol::parse(&name))?,
+                    name,
+                ))
+            })
+            .collect();
+        if let Some((_, name)) = listeners.iter().find(|(protocol, _)| protocol.has_sasl()) {
+            self.remarks.push(format!(
+                "the listener {name} uses SASL between Kafka's nodes; Chronik's nodes authenticate each other with the cluster secret instead"
+            ));
+        }
+        if let Some((protocol, name)) = listeners.iter().find(|(protocol, _)| protocol.has_tls()) {
+            self.adopt_tls(name, *protocol);
+        }
+        let scope = Setting::scope(&controller);
+        let of_controller = |name: &str| {
+            let Some((own, _)) = Setting::split_prefixed(name) else {
+                return false;
+            };
+            let own = Setting::scope(own);
+            let mechanism = own.strip_prefix(&scope);
+            matches!(
+                mechanism,
+                Some(
+                    "" | ".plain"
+                        | ".scram.sha.256"
+                        | ".scram.sha.512"
+                        | ".oauthbearer"
+                        | ".gssapi"
+                )
+            )
+        };
+        let removed: Vec<_> = self
+            .given
+            .extract_if(.., |(name, ..)| of_controller(name))
+            .collect();
+        for (name, ..) in removed {
+            self.note(format!(
+                "{name}: skipped, it belongs to a controller listener"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Gives the internal listener the TLS settings of another one, unless it has its own.
+    fn adopt_tls(&mut self, listener: &str, protocol: SecurityProtocol) {
+        let source = self
+            .get(PROTOCOLS)
+            .map_or(super::Source::File, |(_, source)| source);
+        if self.get(INTERNAL_TLS).is_none() {
+            self.note(format!(
+                "{INTERNAL_TLS}: set to require, because the listener {listener} has TLS"
+            ));
+            self.set_default(INTERNAL_TLS, "require".to_owned(), source);
+        }
+        let internal = |name: &str| format!("listener.name.{INTERNAL_LISTENER}.{name}");
+        let copies = self.given.iter().filter_map(|(name, value, source)| {
+            let (scope, row) = Setting::split_prefixed(name)?;
+            let is_tls = row.name.starts_with("ssl.") || row.name.starts_with("chronik.ssl.");
+            let is_copied = is_tls && Setting::scope(scope) == Setting::scope(listener);
+            let name = internal(row.name);
+            (is_copied && self.get(&name).is_none()).then(|| (name, value.clone(), *source))
+        });
+        let copies: Vec<_> = copies.collect();
+        self.given.extend(copies);
+        // Kafka applies the plain name only to listeners without SASL.
+        if protocol.has_sasl() && self.get("ssl.client.auth").is_some() {
+            self.set_default(&internal("ssl.client.auth"), "none".to_owned(), source);
+        }
+    }
+}
