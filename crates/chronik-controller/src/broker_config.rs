@@ -10,11 +10,14 @@
 //! read there is a list of names, with the reason why they do nothing here.
 //! Absent: values; and the settings of Chronik alone, which are the server's, unless they change live.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use chronik_types::ErrorCode;
 
 use crate::config_def::{Bounds, ConfigType, Effect, check_value};
+use crate::quota::parse_address;
 use crate::response::ApiError;
 
 /// When a configuration of a running broker can be changed.
@@ -156,7 +159,7 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     let (_, name) = of_listener.split_once('.')?;
     let of_mechanism = || broker_config(name.split_once('.')?.1);
     let row = broker_config(name).or_else(of_mechanism)?;
-    // Only security settings differ between listeners, with Kafka as well.
+    // Only security settings and connection limits differ between listeners, with Kafka as well.
     let is_security = [
         "ssl.",
         "sasl.",
@@ -166,7 +169,8 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     ]
     .iter()
     .any(|start| row.name.starts_with(start));
-    Some(row.effect).filter(|effect| is_security || matches!(effect, Effect::None(_)))
+    let is_limit = matches!(row.name, "max.connections" | "max.connection.creation.rate");
+    Some(row.effect).filter(|effect| is_security || is_limit || matches!(effect, Effect::None(_)))
 }
 
 /// Read at start only. Kafka stores a dynamic value and ignores it; here it is refused.
@@ -209,6 +213,15 @@ pub fn validate_broker<'a>(
             return invalid(why);
         }
     }
+    let value = |wanted: &str| {
+        configs
+            .clone()
+            .find(|(name, _)| *name == wanted)
+            .map_or("", |(_, value)| value)
+    };
+    if let Err((name, why)) = check_per_ip_limits(value(PER_IP), value(PER_IP_OVERRIDES)) {
+        return invalid(format!("Invalid value for configuration {name}: {why}"));
+    }
     let single = having(|mode, _| matches!(mode, UpdateMode::PerBroker | UpdateMode::PerListener));
     if !per_broker && !single.is_empty() {
         return invalid(format!(
@@ -226,6 +239,38 @@ pub fn validate_broker<'a>(
             "Cannot update these configs dynamically: [{}]. Set them in the node's configuration; \
              changed key stores and trust stores are reloaded automatically.",
             at_start.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+const PER_IP: &str = "max.connections.per.ip";
+const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
+
+/// Reads `max.connections.per.ip.overrides`: comma-separated `ADDRESS:COUNT` pairs.
+pub fn parse_per_ip_overrides(text: &str) -> Result<BTreeMap<IpAddr, u32>, String> {
+    let pair = |pair: &str| {
+        let (address, count) = pair.rsplit_once(':')?;
+        Some((parse_address(address.trim())?, count.trim().parse().ok()?))
+    };
+    let pairs = text
+        .split(',')
+        .map(str::trim)
+        .filter(|text| !text.is_empty());
+    let invalid =
+        |text: &str| format!("{text:?} is not ADDRESS:COUNT; host names are not supported");
+    pairs
+        .map(|text| pair(text).ok_or_else(|| invalid(text)))
+        .collect()
+}
+
+/// Checks `max.connections.per.ip` together with its overrides. The error names the setting.
+pub fn check_per_ip_limits(limit: &str, overrides: &str) -> Result<(), (&'static str, String)> {
+    let overrides = parse_per_ip_overrides(overrides).map_err(|why| (PER_IP_OVERRIDES, why))?;
+    if limit.trim().parse() == Ok(0) && overrides.is_empty() {
+        return Err((
+            PER_IP,
+            format!("can be 0 only together with {PER_IP_OVERRIDES}"),
         ));
     }
     Ok(())

@@ -229,10 +229,6 @@ const REASONS: &[(&str, &str)] = &[
         "replication and inter-broker requests use built-in sizes and timeouts",
     ),
     (
-        "connections",
-        "connections are limited by chronik.memory.budget.bytes",
-    ),
-    (
         "deletion",
         "deleted segment files are removed immediately, except that a file being sent to a client waits up to a minute",
     ),
@@ -254,6 +250,7 @@ const REASONS: &[(&str, &str)] = &[
         "appends are synced through the journal, whose files are always preallocated",
     ),
     ("kerberos", "Kerberos (GSSAPI) is not supported"),
+    ("log-dir-moves", "a node has a single log directory"),
     ("log-dirs", "use log.dirs"),
     ("lz4", "the lz4 compressor has a single level"),
     (
@@ -270,7 +267,6 @@ const REASONS: &[(&str, &str)] = &[
         "quorum",
         "the metadata quorum uses built-in limits, and timeouts derived from chronik.quorum.round.trip.max.ms",
     ),
-    ("quotas", "quotas are not supported yet"),
     (
         "sasl",
         "a node is never a SASL client; nodes authenticate each other with the cluster secret",

@@ -15,6 +15,7 @@ mod features;
 mod moves;
 mod operations;
 mod partitions;
+mod quotas;
 mod raising;
 mod reassignments;
 pub(crate) mod recovery;
@@ -34,6 +35,7 @@ use chronik_variants::BrokenVariant;
 use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
 pub use self::operations::check_operations_level;
+pub use self::quotas::check_quota_level;
 use crate::election::{Election, Loss, Unclean};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};
@@ -177,6 +179,9 @@ impl Controller {
             ),
             ControllerRequest::IncrementalAlterConfigs(request) => {
                 ControllerResponse::IncrementalAlterConfigs(configs::alter(image, request, out))
+            }
+            ControllerRequest::AlterClientQuotas(request) => {
+                ControllerResponse::AlterClientQuotas(quotas::alter(image, request, out))
             }
             ControllerRequest::AllocateProducerIds { node, broker_epoch } => {
                 ControllerResponse::AllocateProducerIds(allocate_producer_ids(

@@ -12,8 +12,8 @@ use crate::record::ConfigResource;
 /// The names of what changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
-    /// Whether the cluster was created, or a feature level, an ACL, the producer ids, a node's intent or a
-    /// planned move changed.
+    /// Whether the cluster was created, or a feature level, an ACL, the producer ids, a node's intent, a
+    /// client quota or a planned move changed.
     pub cluster: bool,
     /// Brokers that registered, changed or are gone.
     pub brokers: BTreeSet<NodeId>,
@@ -74,6 +74,7 @@ impl MetadataDelta {
                 || before.default_durability() != after.default_durability()
                 || before.recoveries != after.recoveries
                 || before.credentials != after.credentials
+                || before.client_quotas != after.client_quotas
                 || before.features() != after.features()
                 || before.next_producer_id() != after.next_producer_id()
                 || before.acls != after.acls

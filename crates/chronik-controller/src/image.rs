@@ -23,6 +23,7 @@ use crate::credentials::Credentials;
 use crate::durability::{effective_min_isr, topic_durability};
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
+use crate::quota::ClientQuotas;
 use crate::record::{ConfigResource, Listener, PartitionRegistration, SupportedFeature};
 
 /// The state of the cluster after one entry of the metadata log.
@@ -42,6 +43,7 @@ pub struct MetadataImage {
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     /// A change replaces the `Arc` of any image that is still held.
     pub(crate) acls: Arc<Acls>,
+    pub(crate) client_quotas: ClientQuotas,
     pub(crate) next_producer_id: ProducerId,
     /// A node with the default intent has no entry.
     pub(crate) intents: OrdMap<NodeId, NodeIntent>,
@@ -279,6 +281,12 @@ impl MetadataImage {
     /// All resources with a configuration of their own.
     pub fn configured(&self) -> impl Iterator<Item = &ConfigResource> {
         self.configs.keys()
+    }
+
+    /// The quotas of users, client ids and addresses.
+    #[must_use]
+    pub const fn client_quotas(&self) -> &ClientQuotas {
+        &self.client_quotas
     }
 
     /// A topic's explicitly set configuration, its own or the cluster's.

@@ -25,6 +25,7 @@ mod operation;
 mod placement;
 mod planner;
 mod quorum_recovery;
+mod quota;
 mod readiness;
 mod reassignment;
 mod record;
@@ -40,7 +41,7 @@ pub use controller::credentials::check_credentials_level;
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
-    Random, check_operations_level,
+    Random, check_operations_level, check_quota_level,
 };
 pub use credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
@@ -55,6 +56,10 @@ pub use operation::{
     Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
 };
 pub use quorum_recovery::QuorumRecovery;
+pub use quota::{
+    AlterClientQuotas, ClientQuotas, QuotaAlteration, QuotaEntity, QuotaFilter, QuotaKey,
+    QuotaName, QuotaValue, QuotaValues, ResolvedQuota,
+};
 pub use record::{
     BrokerRegistered, ConfigResource, Listener, MetadataRecord, PartitionRegistration,
     Reassignment, SupportedFeature,

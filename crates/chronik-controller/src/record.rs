@@ -23,6 +23,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::credentials::CredentialRecord;
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
+use crate::quota::{QuotaEntity, QuotaValues};
 
 /// One fact.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,6 +114,13 @@ pub enum MetadataRecord {
         acl: Acl,
         /// Whether it exists from now on.
         exists: bool,
+    },
+    /// An entity has other client quotas. From level 3 of `chronik.version`.
+    ClientQuotaChanged {
+        /// The user, client id or address.
+        entity: QuotaEntity,
+        /// All of its quotas; empty when the last one was removed.
+        values: QuotaValues,
     },
     /// Producer ids below this one are taken.
     ProducerIdsAllocated {
@@ -265,6 +273,7 @@ mod kind {
     pub(super) const MOVE_PLANNED: u8 = 14;
     pub(super) const QUORUM_RECOVERED: u8 = 20;
     pub(super) const ACL_CHANGED: u8 = 30;
+    pub(super) const CLIENT_QUOTA_CHANGED: u8 = 45;
 }
 
 /// The newest version of a kind that is read.
@@ -301,6 +310,7 @@ impl MetadataRecord {
             Self::PartitionChanged { .. } => kind::PARTITION_CHANGED,
             Self::ConfigChanged { .. } => kind::CONFIG_CHANGED,
             Self::AclChanged { .. } => kind::ACL_CHANGED,
+            Self::ClientQuotaChanged { .. } => kind::CLIENT_QUOTA_CHANGED,
             Self::ProducerIdsAllocated { .. } => kind::PRODUCER_IDS_ALLOCATED,
             Self::NodeIntentChanged { .. } => kind::NODE_INTENT_CHANGED,
             Self::MovePlanned { .. } => kind::MOVE_PLANNED,
@@ -398,6 +408,10 @@ impl MetadataRecord {
                 acl.write(w);
                 w.bool(*exists);
             }
+            Self::ClientQuotaChanged { entity, values } => {
+                entity.write(w);
+                values.write(w);
+            }
             Self::ProducerIdsAllocated { next } => w.i64(next.get()),
             Self::NodeIntentChanged { node, intent } => {
                 w.node(*node);
@@ -484,6 +498,10 @@ impl MetadataRecord {
                 acl: Acl::read(r)?,
                 exists: r.bool()?,
             },
+            kind::CLIENT_QUOTA_CHANGED => Self::ClientQuotaChanged {
+                entity: QuotaEntity::read(r)?,
+                values: QuotaValues::read(r)?,
+            },
             kind::PRODUCER_IDS_ALLOCATED => Self::ProducerIdsAllocated {
                 next: ProducerId::new(r.i64()?),
             },
@@ -526,6 +544,7 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::PARTITION_CHANGED => "PartitionChanged",
         kind::CONFIG_CHANGED => "ConfigChanged",
         kind::ACL_CHANGED => "AclChanged",
+        kind::CLIENT_QUOTA_CHANGED => "ClientQuotaChanged",
         kind::PRODUCER_IDS_ALLOCATED => "ProducerIdsAllocated",
         kind::NODE_INTENT_CHANGED => "NodeIntentChanged",
         kind::MOVE_PLANNED => "MovePlanned",

@@ -17,6 +17,7 @@ use chronik_types::{
 use crate::acl::{Acl, AclFilter};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::operation::Operate;
+use crate::quota::AlterClientQuotas;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
 
 pub(crate) use kind::RequestKind;
@@ -47,6 +48,8 @@ pub enum ControllerRequest {
     CreatePartitions(CreatePartitions),
     /// Kafka's IncrementalAlterConfigs.
     IncrementalAlterConfigs(IncrementalAlterConfigs),
+    /// Kafka's AlterClientQuotas. From level 3 of `chronik.version`.
+    AlterClientQuotas(AlterClientQuotas),
     /// Kafka's AllocateProducerIds.
     AllocateProducerIds {
         /// Who asks.
@@ -105,6 +108,7 @@ impl ControllerRequest {
             | Self::DeleteTopics(_)
             | Self::CreatePartitions(_)
             | Self::IncrementalAlterConfigs(_)
+            | Self::AlterClientQuotas(_)
             | Self::AllocateProducerIds { .. }
             | Self::ElectLeaders(_)
             | Self::AlterPartitionReassignments(_)
@@ -137,6 +141,7 @@ impl ControllerRequest {
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,
             Self::IncrementalAlterConfigs(_) => RequestKind::IncrementalAlterConfigs,
+            Self::AlterClientQuotas(_) => RequestKind::AlterClientQuotas,
             Self::AllocateProducerIds { .. } => RequestKind::AllocateProducerIds,
             Self::AlterPartition(_) => RequestKind::AlterPartition,
             Self::ElectLeaders(_) => RequestKind::ElectLeaders,

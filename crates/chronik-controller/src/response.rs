@@ -126,6 +126,8 @@ pub enum ControllerResponse {
     CreatePartitions(Vec<(String, ItemResult<()>)>),
     /// Per resource.
     IncrementalAlterConfigs(Vec<(ConfigResource, ItemResult<()>)>),
+    /// Per entry.
+    AlterClientQuotas(Vec<ItemResult<()>>),
     /// A block of producer ids.
     AllocateProducerIds(ItemResult<ProducerIdBlock>),
     /// The state after the proposal, per partition.

@@ -34,6 +34,7 @@ impl MetadataImage {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         let mut records = self.intent_records();
         records.extend(self.credentials.records().map(MetadataRecord::Credential));
+        records.extend(self.client_quotas.records());
         let recoveries = self.recoveries().cloned();
         records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
         let acls = self.acls.iter().cloned();

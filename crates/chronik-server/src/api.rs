@@ -36,20 +36,24 @@ mod list_config_resources;
 mod list_offsets;
 mod list_partition_reassignments;
 mod metadata;
+mod mutation_quota;
 mod offset_for_leader_epoch;
 mod operate_cluster;
 mod produce;
 mod raft_voters;
 mod recover_quorum;
 mod security;
+mod throttle_time;
 mod unregister_broker;
 mod update_features;
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
@@ -61,10 +65,12 @@ use chronik_protocol::{
 use chronik_types::{Instant, Principal, SecurityProtocol};
 
 use self::access::{Access, Needs};
+use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::RequestReservation;
+use crate::security::quota::{Mute, RequestQuota};
 
 /// Every API that clients are served, by key.
 pub(crate) const TABLE: &[Api] = &[
@@ -107,6 +113,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
     Api::of::<list_partition_reassignments::ListPartitionReassignments>(),
     Api::of::<groups::offset_delete::OffsetDelete>(),
+    Api::of::<security::describe_client_quotas::DescribeClientQuotas>(),
+    Api::of::<security::alter_client_quotas::AlterClientQuotas>(),
     Api::of::<security::describe_user_scram_credentials::DescribeUserScramCredentials>(),
     Api::of::<security::alter_user_scram_credentials::AlterUserScramCredentials>(),
     Api::of::<describe_quorum::DescribeQuorum>(),
@@ -139,7 +147,7 @@ pub(crate) type PendingAnswer = BoxFuture<'static, Result<Answer, Refused>>;
 /// Handles one API.
 pub(crate) trait Handler: 'static {
     /// The request.
-    type Request: Request<Response: Send> + Send;
+    type Request: Request<Response: Send + ThrottleTime> + Send;
     /// The versions served, which are the ones advertised.
     const VERSIONS: RangeInclusive<i16>;
     /// What the client needs from the ACLs.
@@ -201,6 +209,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) protocol: SecurityProtocol,
     /// The client's address.
     pub(crate) peer: SocketAddr,
+    /// Set while a quota keeps the connection from reading requests.
+    pub(crate) mute: Mute,
     /// Name and version of the client's software, from its ApiVersions request.
     pub(crate) software: OnceLock<(String, String)>,
     /// The client's identity: anonymous until TLS or SASL has authenticated it.
@@ -225,6 +235,8 @@ pub(crate) struct Context {
     /// The size of the request body on the wire.
     pub(crate) body_bytes: usize,
     pub(crate) memory: Arc<RequestMemory>,
+    /// `None` if no quota applies to the client.
+    pub(crate) quota: Option<Arc<RequestQuota>>,
 }
 
 /// A request's reservation in the memory budget. It is released when the handler is done, unless
@@ -337,6 +349,7 @@ pub(crate) async fn admit(
         bytes, reservation, ..
     } = frame;
     let header = decode_request_header(&bytes)?;
+    let request_bytes = bytes.len();
     drop(bytes);
     let (api_key, version) = (header.api_key, header.version);
     let api = match TABLE.iter().find(|api| api.key == api_key) {
@@ -360,7 +373,9 @@ pub(crate) async fn admit(
             node.wait_for_read_barrier().await;
         }
     }
+    let quota = find_quota(&node, &connection, &principal, &header, request_bytes);
     let context = Context {
+        quota,
         node,
         connection,
         principal,
@@ -375,6 +390,35 @@ pub(crate) async fn admit(
     (api.call)(context, header, limits).await
 }
 
+/// The quotas of a request. Without any quota in the cluster this is a single check.
+fn find_quota(
+    node: &Broker,
+    connection: &ConnectionInfo,
+    principal: &Principal,
+    header: &RequestFrame,
+    request_bytes: usize,
+) -> Option<Arc<RequestQuota>> {
+    if node.image.borrow().client_quotas().is_empty() {
+        return None;
+    }
+    // Before a login, all clients would share the buckets of the anonymous user.
+    if connection.protocol.has_sasl() && *principal == Principal::anonymous() {
+        return None;
+    }
+    let (image, client_id) = (
+        node.image(),
+        header.client_id.as_deref().unwrap_or_default(),
+    );
+    RequestQuota::new(
+        &node.quotas,
+        image.client_quotas(),
+        principal,
+        client_id,
+        request_bytes,
+    )
+    .map(Arc::new)
+}
+
 /// Decodes the request, runs its handler, and encodes the response once it is complete.
 fn call<H: Handler>(
     context: Context,
@@ -382,7 +426,9 @@ fn call<H: Handler>(
     limits: Limits,
 ) -> BoxFuture<'static, Result<PendingAnswer, Refused>> {
     Box::pin(async move {
-        let responder = Responder {
+        let mut responder = Responder {
+            quota: context.quota.clone(),
+            throttle: Duration::ZERO,
             node: Arc::clone(&context.node),
             _memory: Arc::clone(&context.memory),
             correlation_id: frame.correlation_id,
@@ -390,7 +436,9 @@ fn call<H: Handler>(
             started: context.node.env.clock.now(),
         };
         let api_key = frame.api_key;
-        let decoded = frame.decode::<H::Request>(limits);
+        let quota = responder.quota.as_deref();
+        let muted = quota.map(|_| Arc::clone(&context.connection));
+        let decoded = RequestQuota::timed(quota, || frame.decode::<H::Request>(limits));
         let (request, charged) = decoded.map_err(|error| {
             responder.count(api_key);
             Refused::Body { api_key, error }
@@ -402,8 +450,15 @@ fn call<H: Handler>(
         }
         let handled = match H::ACCESS.deny(&context, &request) {
             Some(denial) => denial.into(),
-            None => H::handle(context, request).await,
+            None => {
+                let mut handling = pin!(H::handle(context, request));
+                poll_fn(|cx| RequestQuota::timed(quota, || handling.as_mut().poll(cx))).await
+            }
         };
+        // Enforced now and not with the response, which would let a whole pipeline of requests in.
+        if let Some((quota, connection)) = quota.zip(muted) {
+            responder.throttle = quota.enforce(&connection.mute);
+        }
         Ok(match handled {
             Handled::Now(completed) => ready(responder.respond(completed)),
             Handled::Later(completed) => Box::pin(async { responder.respond(completed.await) }),
@@ -422,20 +477,32 @@ struct Responder {
     correlation_id: i32,
     version: i16,
     started: Instant,
+    quota: Option<Arc<RequestQuota>>,
+    throttle: Duration,
 }
 
 impl Responder {
     /// Accounts for the request, encodes the response and releases the request's memory. Every
     /// response passes here, also a denial.
-    fn respond<R: Response>(self, completed: Completed<R>) -> Result<Answer, Refused> {
+    fn respond<R: Response + ThrottleTime>(
+        self,
+        mut completed: Completed<R>,
+    ) -> Result<Answer, Refused> {
+        completed.response.set_throttle_time(self.throttle);
         let has_error = self.node.metrics.errors(&completed.response);
         let answer = if completed.is_sent {
-            encode(self.correlation_id, self.version, completed)
+            RequestQuota::timed(self.quota.as_deref(), || {
+                encode(self.correlation_id, self.version, completed)
+            })
         } else if has_error {
             Err(Refused::FailedWithoutResponse)
         } else {
             Ok(Answer::Nothing)
         };
+        if let Some(quota) = &self.quota {
+            // The time for encoding counts against the client's next request.
+            quota.record_thread_time();
+        }
         self.count(R::KEY);
         answer
     }

@@ -42,6 +42,7 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
 use crate::security::audit::Audit;
+use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::NodeTls;
 use crate::settings::broker::BrokerSettings;
@@ -74,6 +75,7 @@ pub(crate) struct Broker {
     pub(crate) connection_slots: Budget,
     /// What consumers far behind the end of a log may take of the node.
     pub(crate) cold_reads: ColdReadThrottle,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator>,

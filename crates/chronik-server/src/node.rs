@@ -56,6 +56,7 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::audit::Audit;
+use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::NodeTls;
 use crate::settings::features;
@@ -234,6 +235,7 @@ impl Node {
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,
             connection_slots: budgets.connection_slots,
+            quotas: Arc::new(Quotas::new(env.clock.clone(), config.quota_windows)),
             cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
             disk_space,
             quorum: QuorumClient::new(raft.clone(), Arc::clone(&peers)),

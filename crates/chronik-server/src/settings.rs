@@ -14,6 +14,7 @@ pub(crate) mod internal_topics;
 mod listeners;
 mod names;
 mod node_config;
+pub(crate) mod quotas;
 #[cfg(test)]
 mod reference;
 pub(crate) mod sasl;
@@ -251,7 +252,7 @@ const fn plain(
 }
 
 /// The parts of the table.
-const PARTS: &[&[Setting]] = &[GENERAL, tls::SETTINGS, sasl::SETTINGS];
+const PARTS: &[&[Setting]] = &[GENERAL, quotas::SETTINGS, tls::SETTINGS, sasl::SETTINGS];
 
 /// The table.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| PARTS.concat());

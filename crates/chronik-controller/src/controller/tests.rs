@@ -7,6 +7,7 @@ mod elections;
 mod features;
 mod model;
 mod operations;
+mod quotas;
 mod reassignments;
 mod rebalance;
 mod recovery;

@@ -138,6 +138,10 @@ impl MetadataImage {
                     false => acls.remove(acl),
                 };
             }
+            MetadataRecord::ClientQuotaChanged { entity, values } => {
+                self.client_quotas.set(entity, *values);
+                delta.cluster = true;
+            }
             MetadataRecord::ProducerIdsAllocated { next } => {
                 self.next_producer_id = *next;
                 delta.cluster = true;

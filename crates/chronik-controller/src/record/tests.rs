@@ -5,7 +5,7 @@ use chronik_types::{LogIndex, ProducerId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{MetadataEntry, TopicRef};
+use crate::{MetadataEntry, QuotaKey, QuotaValue, TopicRef};
 
 pub(crate) fn uuid() -> impl Strategy<Value = Uuid> {
     any::<[u8; 16]>().prop_map(Uuid::from_bytes)
@@ -17,6 +17,25 @@ pub(crate) fn nodes() -> impl Strategy<Value = Vec<NodeId>> {
 
 pub(crate) fn topic_name() -> impl Strategy<Value = TopicName> {
     "[a-zA-Z0-9_-]{1,20}".prop_map(|name| TopicName::new(&name).expect("legal"))
+}
+
+pub(crate) fn quota_entity() -> impl Strategy<Value = QuotaEntity> {
+    use crate::QuotaName;
+    let name =
+        |name: Option<String>| name.map_or(QuotaName::Default, |n| QuotaName::Named(n.into()));
+    let client = any::<(Option<Option<String>>, Option<Option<String>>)>()
+        .prop_filter("has a part", |parts| *parts != (None, None))
+        .prop_map(move |(user, client_id)| QuotaEntity::Client {
+            user: user.map(name),
+            client_id: client_id.map(name),
+        });
+    let ip = any::<Option<std::net::IpAddr>>().prop_map(QuotaEntity::Ip);
+    prop_oneof![client, ip]
+}
+
+pub(crate) fn quota_changes() -> impl Strategy<Value = Vec<(QuotaKey, Option<QuotaValue>)>> {
+    let key = proptest::sample::select(QuotaKey::ALL.to_vec());
+    proptest::collection::vec((key, any::<f64>().prop_map(QuotaValue::new)), 0..6)
 }
 
 pub(crate) fn topic_id() -> impl Strategy<Value = TopicId> {
@@ -140,6 +159,13 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
         any::<(String, i16)>()
             .prop_map(|(name, level)| MetadataRecord::FeatureLevelSet { name, level }),
         broker().prop_map(MetadataRecord::BrokerRegistered),
+        (quota_entity(), quota_changes()).prop_map(|(entity, changes)| {
+            let mut values = QuotaValues::default();
+            for (key, value) in changes {
+                values.set(key, value);
+            }
+            MetadataRecord::ClientQuotaChanged { entity, values }
+        }),
         any::<(i32, bool, bool)>().prop_map(|(node, fenced, shutting_down)| {
             MetadataRecord::BrokerChanged {
                 node: NodeId::new(node),

@@ -65,6 +65,7 @@ kinds! {
     AlterScramCredentials = 35;
     CreateAdmin = 36;
     AlterToken = 37;
+    AlterClientQuotas = 45;
 }
 
 impl RequestKind {

@@ -24,6 +24,7 @@ use crate::acl::{Acl, AclFilter};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::operation::Operate;
+use crate::quota::AlterClientQuotas;
 use crate::record::{
     ConfigResource, Listener, SupportedFeature, durability_from_number, durability_number,
 };
@@ -56,6 +57,7 @@ impl ControllerRequest {
                 w.list(request.resources.iter(), |w, resource| resource.write(w));
                 w.bool(request.validate_only);
             }
+            Self::AlterClientQuotas(request) => request.write(&mut w),
             Self::AllocateProducerIds { node, broker_epoch } => {
                 w.node(*node);
                 w.u64(broker_epoch.get());
@@ -116,6 +118,7 @@ impl ControllerRequest {
                     validate_only: r.bool()?,
                 })
             }
+            RequestKind::AlterClientQuotas => Self::AlterClientQuotas(AlterClientQuotas::read(r)?),
             RequestKind::AllocateProducerIds => Self::AllocateProducerIds {
                 node: r.node()?,
                 broker_epoch: BrokerEpoch::new(r.u64()?),

@@ -36,6 +36,7 @@ impl ControllerResponse {
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,
             Self::IncrementalAlterConfigs(_) => RequestKind::IncrementalAlterConfigs,
+            Self::AlterClientQuotas(_) => RequestKind::AlterClientQuotas,
             Self::AllocateProducerIds(_) => RequestKind::AllocateProducerIds,
             Self::AlterPartition(_) => RequestKind::AlterPartition,
             Self::ElectLeaders(_) => RequestKind::ElectLeaders,
@@ -95,6 +96,9 @@ impl ControllerResponse {
                     write_result(w, result, write_nothing);
                 });
             }
+            Self::AlterClientQuotas(results) => w.list(results.iter(), |w, result| {
+                write_result(w, result, write_nothing);
+            }),
             Self::AllocateProducerIds(result) => write_result(w, result, |w, block| block.write(w)),
             Self::AlterPartition(result) => write_result(w, result, write_partitions),
             Self::ElectLeaders(result) | Self::AlterPartitionReassignments(result) => {
@@ -153,6 +157,9 @@ impl ControllerResponse {
             RequestKind::IncrementalAlterConfigs => Self::IncrementalAlterConfigs(
                 r.list(|r| Ok((ConfigResource::read(r)?, read_result(r, read_nothing)?)))?,
             ),
+            RequestKind::AlterClientQuotas => {
+                Self::AlterClientQuotas(r.list(|r| read_result(r, read_nothing))?)
+            }
             RequestKind::AllocateProducerIds => {
                 Self::AllocateProducerIds(read_result(r, ProducerIdBlock::read)?)
             }

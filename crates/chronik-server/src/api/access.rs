@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use chronik_controller::acl::{AclOperation, Acls, Resource, ResourceType};
-use chronik_controller::{ApiError, MetadataImage, TopicImage};
+use chronik_controller::{ApiError, MetadataImage, TopicImage, TopicRef};
 use chronik_protocol::{ApiKey, Request};
 use chronik_types::{ErrorCode, TopicId, Uuid};
 
@@ -175,6 +175,16 @@ impl Context {
             TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
         };
         topic.filter(|topic| self.may_describe_topic(topic.name.as_str()))
+    }
+
+    /// The partitions of a topic that the handler has authorized, for charging a quota.
+    pub(super) fn partition_count(&self, topic: &TopicRef) -> Option<usize> {
+        let image = self.node.image();
+        let topic = match topic {
+            TopicRef::Name(name) => image.topic(name),
+            TopicRef::Id(id) => image.topic_by_id(*id),
+        };
+        topic.map(TopicImage::partition_count)
     }
 
     /// All topics that the client may describe, by name; the others are hidden.

@@ -105,6 +105,7 @@ fn requested(request: &ControllerRequest) -> Vec<Change> {
         Request::CreateTopics(request) if request.validate_only => Vec::new(),
         Request::CreatePartitions(request) if request.validate_only => Vec::new(),
         Request::IncrementalAlterConfigs(request) if request.validate_only => Vec::new(),
+        Request::AlterClientQuotas(request) if request.validate_only => Vec::new(),
         Request::UpdateFeatures(request) if request.validate_only => Vec::new(),
         Request::CreateTopics(request) => each(&request.topics, |t| keyed("create topic", &t.name)),
         Request::DeleteTopics(request) => each(&request.topics, |topic| {
@@ -140,6 +141,14 @@ fn requested(request: &ControllerRequest) -> Vec<Change> {
         }),
         // The handler audits it, with the token's id.
         Request::AlterToken(_) => Vec::new(),
+        Request::AlterClientQuotas(request) => each(&request.entries, |entry| {
+            let changes = entry.changes.iter().map(|(key, value)| match value {
+                Some(value) => format!("{}={}", key.name(), value.get()),
+                None => format!("remove {}", key.name()),
+            });
+            let changes = changes.collect::<Vec<_>>().join(", ");
+            unkeyed(format!("alter quotas of {}: {changes}", entry.entity))
+        }),
         Request::RemoveBroker { node } => {
             each(&[node], |n| unkeyed(format!("unregister node {n}")))
         }
@@ -192,7 +201,7 @@ fn outcomes(response: &ControllerResponse) -> Result<Outcomes, ErrorCode> {
         Response::CreatePartitions(results) => by_key(results, String::clone),
         Response::IncrementalAlterConfigs(results) => by_key(results, ToString::to_string),
         Response::AlterPartitionReassignments(Ok(topics)) => by_topic(topics),
-        Response::CreateAcls(Ok(results)) => {
+        Response::CreateAcls(Ok(results)) | Response::AlterClientQuotas(results) => {
             Outcomes::InOrder(results.iter().map(failure).collect())
         }
         Response::AlterPartitionReassignments(Err(error))

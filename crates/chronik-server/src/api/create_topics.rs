@@ -38,11 +38,16 @@ impl Handler for CreateTopics {
                 topics: allowed.iter().copied().map(read).collect(),
                 validate_only: request.validate_only,
             });
-            results.extend(match context.submit(create, request.timeout_ms).await {
-                Ok(ControllerResponse::CreateTopics(results)) => results,
-                Ok(_) => unreachable!("the controller's response has the type of its request"),
-                Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
-            });
+            results.extend(
+                match context
+                    .submit_within_quota(create, request.timeout_ms)
+                    .await
+                {
+                    Ok(ControllerResponse::CreateTopics(results)) => results,
+                    Ok(_) => unreachable!("the controller's response has the type of its request"),
+                    Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
+                },
+            );
         }
         CreateTopicsResponse {
             topics: results

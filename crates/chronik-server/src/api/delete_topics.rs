@@ -110,7 +110,7 @@ async fn delete(
     let request = ControllerRequest::DeleteTopics(chronik_controller::DeleteTopics {
         topics: topics.clone(),
     });
-    match context.submit(request, timeout_ms).await {
+    match context.submit_within_quota(request, timeout_ms).await {
         Ok(ControllerResponse::DeleteTopics(results)) => results,
         Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => failed(error),

@@ -75,12 +75,17 @@ impl Handler for DescribeConfigs {
         }
         results.refuse_rest();
         let frame = results.frame;
+        let throttle = context
+            .quota
+            .as_ref()
+            .map(|quota| quota.record_thread_time());
+        let throttle = throttle.map_or(0, super::throttle_time::millis);
         let response = DescribeConfigsResponse {
             results: results.errors,
             ..DescribeConfigsResponse::default()
         };
         Handled::Now(Completed {
-            frame: Some(frame.map(|frame| frame.finish(context.correlation_id))),
+            frame: Some(frame.map(|frame| frame.finish(context.correlation_id, throttle))),
             held,
             ..response.into()
         })

@@ -25,6 +25,7 @@ use chronik_types::ErrorCode;
 use super::{Access, Completed, Context, Handled, Handler};
 use crate::broker::fetch_session::PartitionAnswer;
 use crate::replica::partition::{FetchWaiter, Partition};
+use crate::security::quota::RequestQuota;
 use read::{Outcome, Plan, ReadLimits};
 
 pub(super) struct Fetch;
@@ -34,7 +35,7 @@ impl Handler for Fetch {
     const VERSIONS: RangeInclusive<i16> = 4..=18;
     const ACCESS: Access<FetchRequest> = Access::topics(AclOperation::Read);
 
-    async fn handle(context: Context, request: FetchRequest) -> Handled<FetchResponse> {
+    async fn handle(context: Context, mut request: FetchRequest) -> Handled<FetchResponse> {
         if let Some(code) = refuse(&request) {
             return failed(code).into();
         }
@@ -46,8 +47,14 @@ impl Handler for Fetch {
             .min(node.config.connection_idle_max.unwrap_or(Duration::MAX));
         let mut deadline = clock.now() + wait;
         let rack = Some(request.rack_id.clone()).filter(|rack| !rack.is_empty());
+        let quota = context.quota.as_deref();
+        let allowed_bytes = quota.map_or(Some(usize::MAX), RequestQuota::admit_fetch);
+        if allowed_bytes.is_none() && request.session_epoch == 0 {
+            // The empty response has no session id, so no session is opened.
+            request.session_epoch = -1;
+        }
         let limits = ReadLimits {
-            bytes: size(request.max_bytes),
+            bytes: size(request.max_bytes).min(allowed_bytes.unwrap_or(0)),
             read_committed: request.isolation_level == READ_COMMITTED,
         };
         let min_bytes = size(request.min_bytes);
@@ -62,6 +69,10 @@ impl Handler for Fetch {
             Ok(begun) => begun,
             Err(code) => return failed(code).into(),
         };
+        if allowed_bytes.is_none() {
+            // The session advances its epoch, and keeps what it last returned for each partition.
+            return respond(&context, begun.session.unwrap_or(0), Outcome::default());
+        }
         let mut plan = Plan::new(&context, begun.wanted, limits, rack);
         // What is never returned at once cannot be waited for.
         let min_bytes = min_bytes.min(plan.bytes_max());
@@ -103,12 +114,18 @@ impl Handler for Fetch {
             node.fetch_sessions
                 .finish(session, begun.incremental, answers);
         }
+        if let Some(quota) = quota {
+            quota.record_fetch(outcome.bytes + outcome.answers.len() * PARTITION_WIRE_BYTES);
+        }
         respond(&context, begun.session.unwrap_or(0), outcome)
     }
 }
 
 /// A parked fetch holds its request's memory, so it is answered after this long if others wait for that.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
+
+/// About what a partition takes in a response besides its records.
+const PARTITION_WIRE_BYTES: usize = 40;
 
 /// Isolation level "read committed" on the wire.
 const READ_COMMITTED: i8 = 1;

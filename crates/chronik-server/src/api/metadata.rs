@@ -149,6 +149,7 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
         let names: Vec<&str> = allowed.into_iter().map(Str::as_str).collect();
         for topic in context.node.auto_create(context.requester(), &names).await {
             context.audit_change(&format!("create topic {topic}"), Ok(()));
+            context.record_auto_created(&topic);
         }
     }
     denied.into_iter().cloned().collect()

@@ -45,6 +45,12 @@ impl Handler for Produce {
         // Backpressure: while the journal is full, the connection reads no further request.
         context.node.replicas.logs().wait_for_journal_space().await;
         let acks = Acks::from_wire(request.acks);
+        if let Some(quota) = &context.quota {
+            quota.record_produce();
+            if acks == Some(Acks::None) {
+                quota.exempt_thread_time();
+            }
+        }
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let mut writer = Writer {
             context: &context,

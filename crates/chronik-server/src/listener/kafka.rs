@@ -33,6 +33,7 @@ use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation, TLS_CONNECTION_BYTES};
+use crate::security::quota::{ConnectionGate, ConnectionPermit, Mute};
 use crate::security::sasl::failure::Failure;
 
 /// Why a connection ended.
@@ -83,6 +84,12 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         true => TLS_CONNECTION_BYTES,
         false => CONNECTION_BYTES,
     };
+    let mut gate = ConnectionGate::new(
+        Arc::clone(&node.quotas),
+        Arc::clone(&node.config),
+        Arc::clone(&name),
+        node.image.clone(),
+    );
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -92,6 +99,9 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
+        };
+        let Some((socket, permit)) = gate.admit(socket, peer.ip().to_canonical()).await else {
+            continue;
         };
         let charge = node
             .connection_slots
@@ -106,19 +116,28 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             protocol,
             peer,
             software: OnceLock::new(),
+            mute: Mute::default(),
             principal: Mutex::new(Principal::anonymous()),
             has_token_login: Mutex::new(false),
         };
         let panicked = Arc::clone(&node);
-        task::spawn_isolated(serve(Arc::clone(&node), socket, info, charge), move || {
-            panicked.metrics.connection_panicked();
-            tracing::error!(event = "connection_panicked", %peer, "closing a client connection: a request handler panicked");
-        });
+        task::spawn_isolated(
+            serve(Arc::clone(&node), socket, info, (charge, permit)),
+            move || {
+                panicked.metrics.connection_panicked();
+                tracing::error!(event = "connection_panicked", %peer, "closing a client connection: a request handler panicked");
+            },
+        );
     }
 }
 
-/// Serves a connection until it ends. `_charge` is the connection's own share of the budget.
-async fn serve(node: Arc<Broker>, socket: TcpStream, info: ConnectionInfo, _charge: Reservation) {
+/// Serves a connection until it ends. `_charge` is its share of the budget and of the connection limits.
+async fn serve(
+    node: Arc<Broker>,
+    socket: TcpStream,
+    info: ConnectionInfo,
+    _charge: (Reservation, ConnectionPermit),
+) {
     // Replies are written whole; waiting for more to send would only delay them.
     let _ = socket.set_nodelay(true);
     let Some((read, write)) = tls::open(&node, socket, &info).await else {
@@ -196,6 +215,8 @@ struct Connection {
 enum Event {
     Answer(Result<Answer, Refused>),
     Frame(Result<Frame, ReadEnd>),
+    /// The throttle time of a quota has passed.
+    Unmuted,
     Idle,
 }
 
@@ -225,6 +246,7 @@ impl Connection {
                 }
                 Event::Frame(Ok(frame)) => self.held = Some(frame),
                 Event::Frame(Err(end)) => return self.flush(End::Read(end)).await,
+                Event::Unmuted => self.info.mute.clear(),
                 Event::Idle if self.reader.is_between_frames() => return End::Idle,
                 // A request began to arrive while the idle timer ran.
                 Event::Idle => {}
@@ -239,12 +261,15 @@ impl Connection {
             node,
             ..
         } = self;
-        let is_idle = pending.is_empty() && reader.is_between_frames();
+        let muted_until = self.info.mute.until();
+        let may_read = may_read && muted_until.is_none();
+        let is_idle = pending.is_empty() && reader.is_between_frames() && muted_until.is_none();
         let idle_max = node.config.connection_idle_max.filter(|_| is_idle);
         tokio::select! {
             biased;
             answer = front(pending), if !pending.is_empty() => Event::Answer(answer),
             frame = reader.next(), if may_read => Event::Frame(frame),
+            () = node.env.clock.sleep_until(muted_until.unwrap_or_default()), if muted_until.is_some() => Event::Unmuted,
             () = sleep(idle_max), if idle_max.is_some() => Event::Idle,
         }
     }

@@ -50,6 +50,10 @@ enum Change {
         node: Option<i32>,
         moves: usize,
     },
+    QuotaChanged {
+        entity: String,
+        keys: String,
+    },
     ConfigChanged {
         resource: String,
         keys: String,
@@ -100,6 +104,19 @@ impl Changes {
                     replaced: altered.is_some_and(|altered| altered.replace),
                 }
             }),
+            (
+                ControllerRequest::AlterClientQuotas(asked),
+                ControllerResponse::AlterClientQuotas(results),
+            ) => {
+                let results: Vec<_> = asked.entries.iter().zip(results.iter().cloned()).collect();
+                succeeded(&results, |entry, ()| {
+                    let keys: Vec<_> = entry.changes.iter().map(|(key, _)| key.name()).collect();
+                    Change::QuotaChanged {
+                        entity: entry.entity.to_string(),
+                        keys: keys.join(","),
+                    }
+                })
+            }
             (ControllerRequest::Operate(asked), ControllerResponse::Operate(plan)) => {
                 let accepted = Change::OperationAccepted {
                     operation: asked.operation.name(),
@@ -186,6 +203,14 @@ impl Change {
                     node,
                     moves,
                     "cluster operation accepted"
+                );
+            }
+            Self::QuotaChanged { entity, keys } => {
+                tracing::info!(
+                    event = "quota_changed",
+                    entity,
+                    keys,
+                    "client quota changed"
                 );
             }
             Self::ConfigChanged {

@@ -15,6 +15,7 @@ use super::{InternalTls, SessionTiming, Voter};
 use super::cluster::check_secret;
 use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
+use super::quotas::QuotaWindows;
 use super::sasl::SaslConfig;
 use super::{Endpoint, InvalidSetting, Kind, SETTINGS, Setting, Source, parse_endpoints};
 
@@ -109,6 +110,8 @@ pub struct NodeConfig {
     pub journal_file_bytes: u64,
     /// `chronik.journal.files.max`
     pub journal_files_max: usize,
+    /// `quota.window.*` and `controller.quota.window.*`
+    pub(crate) quota_windows: QuotaWindows,
     /// `chronik.checkpoint.max.bytes`
     pub checkpoint_bytes_max: u64,
     /// `chronik.disk.reserve.bytes`; `None` is chosen at start.
@@ -289,6 +292,7 @@ impl NodeConfig {
             scrub_interval: read.millis("chronik.scrub.interval.ms")?,
             journal_file_bytes: read.parsed("chronik.journal.file.bytes")?,
             journal_files_max: read.parsed("chronik.journal.files.max")?,
+            quota_windows: read.quota_windows()?,
             checkpoint_bytes_max: read.parsed("chronik.checkpoint.max.bytes")?,
             disk_reserve_bytes: Some(read.parsed("chronik.disk.reserve.bytes")?)
                 .filter(|bytes| *bytes > 0),
@@ -374,7 +378,7 @@ impl Reader<'_> {
         }
     }
 
-    fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
+    pub(super) fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
         let text = self.text(name);
         text.parse()
             .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))

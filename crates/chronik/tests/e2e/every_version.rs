@@ -292,6 +292,11 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
+    ask_all(c, a, &mut asked, |_| m::AlterClientQuotasRequest::default()).await;
+    ask_all(c, a, &mut asked, |_| {
+        m::DescribeClientQuotasRequest::default()
+    })
+    .await;
     ask_all(c, a, &mut asked, |_| m::UnregisterBrokerRequest {
         broker_id: 99,
     })

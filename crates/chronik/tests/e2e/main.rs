@@ -20,6 +20,7 @@ mod interfaces;
 mod kill;
 mod large_requests;
 mod node;
+mod quotas;
 mod readme;
 mod retention;
 mod sample;

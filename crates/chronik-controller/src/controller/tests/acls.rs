@@ -8,7 +8,6 @@ use super::*;
 use crate::Requester;
 use crate::acl::tests::on_topic;
 use crate::acl::{Acl, AclFilter, AclOperation, Acls, Permission, ResourceType};
-use crate::record::MetadataRecord;
 use crate::response::ItemResult;
 
 fn read(topic: &str) -> Acl {
@@ -16,17 +15,6 @@ fn read(topic: &str) -> Acl {
 }
 
 impl World {
-    fn at_level(level: ChronikVersion) -> Self {
-        let mut world = Self::new();
-        let record = MetadataRecord::FeatureLevelSet {
-            name: ChronikVersion::NAME.to_owned(),
-            level: level as i16,
-        };
-        let decided_on = world.image.last_decision().unwrap();
-        world.write(MetadataEntry::decided(decided_on, vec![record]));
-        world
-    }
-
     fn create_acls(&mut self, acls: Vec<Acl>) -> ItemResult<Vec<Option<ErrorCode>>> {
         let ControllerResponse::CreateAcls(results) =
             self.submit(ControllerRequest::CreateAcls(acls))

@@ -9,8 +9,13 @@ use crate::{Disk, Drain, Operate, Operation, Plan, Usage};
 impl World {
     /// A cluster without brokers that has finalised the newest `chronik.version`.
     pub(super) fn at_newest_level() -> Self {
+        Self::at_level(ChronikVersion::NEWEST)
+    }
+
+    /// A cluster without brokers that has finalised this level, and whose brokers support no higher one.
+    pub(super) fn at_level(level: ChronikVersion) -> Self {
         let mut world = Self::new();
-        let (name, level) = (ChronikVersion::NAME, ChronikVersion::NEWEST as i16);
+        let (name, level) = (ChronikVersion::NAME, level as i16);
         world.features = vec![SupportedFeature {
             name: name.to_owned(),
             min: 1,
@@ -442,7 +447,9 @@ fn a_restart_is_blocked_by_the_quorum_and_by_min_isr() {
 /// Level 2 as it is stored. These bytes must stay readable.
 #[test]
 fn stored_samples_of_level_2_are_read() {
-    let mut world = World::of_nodes(4);
+    let mut world = World::at_level(ChronikVersion::Operations);
+    (1..=4).for_each(|id| world.start(id));
+    world.controller.set_voters((1..=3).map(node));
     world.manual("a", &[4]);
     world.accept(Operation::Drain(node(4)));
     let entry = world.log.last().unwrap().clone();

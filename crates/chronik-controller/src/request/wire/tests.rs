@@ -219,6 +219,9 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             })
             .prop_map(Request::IncrementalAlterConfigs)
             .boxed(),
+        RequestKind::AlterClientQuotas => alter_client_quotas()
+            .prop_map(Request::AlterClientQuotas)
+            .boxed(),
         RequestKind::AllocateProducerIds => (node(), broker_epoch())
             .prop_map(|(node, broker_epoch)| Request::AllocateProducerIds { node, broker_epoch })
             .boxed(),
@@ -275,6 +278,16 @@ fn operation() -> impl Strategy<Value = Operation> {
         nodes().prop_map(|dead| Operation::Rebalance { dead }),
         vec((any::<String>(), vec(partition(), 0..3)), 0..3).prop_map(Operation::CancelMoves),
     ]
+}
+
+fn alter_client_quotas() -> impl Strategy<Value = AlterClientQuotas> {
+    use crate::record::tests::{quota_changes, quota_entity};
+    let entry = (quota_entity(), quota_changes())
+        .prop_map(|(entity, changes)| crate::QuotaAlteration { entity, changes });
+    (vec(entry, 0..3), any::<bool>()).prop_map(|(entries, validate_only)| AlterClientQuotas {
+        entries,
+        validate_only,
+    })
 }
 
 fn usage() -> impl Strategy<Value = Usage> {

@@ -97,6 +97,9 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
         RequestKind::IncrementalAlterConfigs => vec((resource(), nothing()), 0..3)
             .prop_map(Response::IncrementalAlterConfigs)
             .boxed(),
+        RequestKind::AlterClientQuotas => vec(result(Just(())), 0..3)
+            .prop_map(Response::AlterClientQuotas)
+            .boxed(),
         RequestKind::AllocateProducerIds => result(producer_id_block())
             .prop_map(Response::AllocateProducerIds)
             .boxed(),

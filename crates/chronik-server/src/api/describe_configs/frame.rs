@@ -79,12 +79,12 @@ impl FrameBuilder {
     }
 
     /// The whole frame. The caller keeps [`Self::wire_bytes`] well below 2 GiB.
-    pub(super) fn finish(self, correlation_id: i32) -> Rope {
+    pub(super) fn finish(self, correlation_id: i32, throttle_time_ms: i32) -> Rope {
         let tags: &[u8] = if self.is_flexible() { &[NO_TAGS] } else { &[] };
         let mut head = Vec::new();
         head.put_i32(correlation_id);
         head.put_slice(tags);
-        head.put_i32(DescribeConfigsResponse::default().throttle_time_ms);
+        head.put_i32(throttle_time_ms);
         if self.is_flexible() {
             put_unsigned_varint(&mut head, self.count + 1);
         } else {
@@ -141,7 +141,7 @@ mod tests {
                 }
                 assert!(builder.memory() < 100_000);
                 let expected = encode_response(7, version, &response).unwrap();
-                let is_equal = builder.finish(7).into_bytes() == expected.into_bytes();
+                let is_equal = builder.finish(7, 0).into_bytes() == expected.into_bytes();
                 assert!(is_equal, "version {version}, {count} results");
             }
         }

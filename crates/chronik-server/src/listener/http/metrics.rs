@@ -18,6 +18,7 @@ pub(super) async fn render(node: &Broker) -> String {
     add_partitions(&mut scrape, node);
     add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
+    node.quotas.add_metrics(&mut scrape);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;

@@ -1,0 +1,65 @@
+//! Client quotas: one record with all of an entity's quotas for each entity that changes.
+
+use std::collections::BTreeMap;
+
+use chronik_types::{ChronikVersion, ErrorCode};
+
+use crate::image::MetadataImage;
+use crate::quota::{AlterClientQuotas, QuotaEntity};
+use crate::record::MetadataRecord;
+use crate::response::{ApiError, ItemResult};
+
+/// The most entities that have quotas.
+pub(super) const ENTITIES_MAX: usize = 10_000;
+
+/// Refuses while the cluster is at a level that has no quotas.
+pub fn check_quota_level(image: &MetadataImage) -> ItemResult<()> {
+    if image.has_level(ChronikVersion::Security) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        ErrorCode::UnsupportedVersion,
+        "Client quotas need level 3 of chronik.version. Upgrade all nodes, then run \
+         `chronik cluster upgrade`.",
+    ))
+}
+
+/// One result per entry, in the request's order.
+pub(super) fn alter(
+    image: &MetadataImage,
+    request: &AlterClientQuotas,
+    records: &mut Vec<MetadataRecord>,
+) -> Vec<ItemResult<()>> {
+    let mut counts: BTreeMap<&QuotaEntity, usize> = BTreeMap::new();
+    for entry in &request.entries {
+        *counts.entry(&entry.entity).or_default() += 1;
+    }
+    let mut quotas = image.client_quotas().clone();
+    let results = request.entries.iter().map(|entry| {
+        check_quota_level(image)?;
+        let entity = &entry.entity;
+        if counts[entity] > 1 {
+            let message = format!("Ignoring duplicate entity {entity}");
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+        let before = quotas.get(entity);
+        let mut values = before;
+        for (key, value) in &entry.changes {
+            values.set(*key, *value);
+        }
+        if values == before {
+            return Ok(());
+        }
+        if before.is_empty() && quotas.len() >= ENTITIES_MAX {
+            let message = format!("A cluster holds quotas for at most {ENTITIES_MAX} entities.");
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+        quotas.set(entity, values);
+        if !request.validate_only {
+            let entity = entity.clone();
+            records.push(MetadataRecord::ClientQuotaChanged { entity, values });
+        }
+        Ok(())
+    });
+    results.collect()
+}

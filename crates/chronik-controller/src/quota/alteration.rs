@@ -1,0 +1,167 @@
+//! The entries of AlterClientQuotas, with Kafka's validation.
+//!
+//! ```text
+//! request: list of (entity, list of (key u8, value option f64)), validate only bool
+//! ```
+//! Absent: host names for the `ip` entity, which would need DNS and could differ between nodes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use chronik_types::ErrorCode;
+
+use super::{CLIENT_ID, IP, QuotaEntity, QuotaKey, QuotaName, QuotaValue, USER};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::response::{ApiError, ItemResult};
+
+/// The longest user or client id in an entity.
+const NAME_BYTES_MAX: usize = 512;
+
+/// Kafka's AlterClientQuotas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AlterClientQuotas {
+    /// One entry per entity.
+    pub entries: Vec<QuotaAlteration>,
+    /// Whether nothing is to be changed.
+    pub validate_only: bool,
+}
+
+/// The changes to one entity's quotas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuotaAlteration {
+    /// The entity.
+    pub entity: QuotaEntity,
+    /// The new values; `None` removes the key.
+    pub changes: Vec<(QuotaKey, Option<QuotaValue>)>,
+}
+
+impl QuotaAlteration {
+    /// Validates an entry as a client sent it: entity types with their names, and keys with their
+    /// values. A name of `None` is the default entity, and a value of `None` removes the key.
+    pub fn parse<'a>(
+        entity: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+        ops: impl Iterator<Item = (&'a str, Option<f64>)>,
+    ) -> ItemResult<Self> {
+        let entity = parse_entity(entity)?;
+        let is_ip = matches!(entity, QuotaEntity::Ip(_));
+        let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
+        for (name, value) in ops {
+            if !seen.insert(name) {
+                return Err(invalid(format!("Duplicate quota key {name}")));
+            }
+            let key = QuotaKey::ALL.into_iter().find(|key| key.name() == name);
+            let key = key.filter(|key| is_ip == (*key == QuotaKey::ConnectionCreationRate));
+            match (key, value) {
+                (Some(key), Some(value)) => changes.push((key, Some(parse_value(key, value)?))),
+                (Some(key), None) => changes.push((key, None)),
+                (None, Some(_)) => {
+                    return Err(invalid(format!("Invalid configuration key {name}")));
+                }
+                // Kafka removes a key that is not set without checking it.
+                (None, None) => {}
+            }
+        }
+        Ok(Self { entity, changes })
+    }
+}
+
+fn parse_entity<'a>(
+    parts: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> ItemResult<QuotaEntity> {
+    let (mut user, mut client_id, mut ip) = (None, None, None);
+    for (kind, name) in parts {
+        let slot = match kind {
+            USER => &mut user,
+            CLIENT_ID => &mut client_id,
+            IP => &mut ip,
+            _ => {
+                let message = format!("Unhandled client quota entity type: {kind}");
+                return Err(invalid(message));
+            }
+        };
+        if name == Some("") {
+            return Err(invalid(format!("Empty {kind} not supported")));
+        }
+        if name.is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+            let message = format!("A {kind} with a quota has at most {NAME_BYTES_MAX} bytes.");
+            return Err(invalid(message));
+        }
+        // Of a type that is named twice the last name counts, as in Kafka.
+        *slot = Some(name);
+    }
+    match (user.map(QuotaName::of), client_id.map(QuotaName::of), ip) {
+        (None, None, None) => Err(invalid("Invalid empty client quota entity")),
+        (user, client_id, None) => Ok(QuotaEntity::Client { user, client_id }),
+        (None, None, Some(None)) => Ok(QuotaEntity::Ip(None)),
+        (None, None, Some(Some(text))) => match parse_address(text) {
+            Some(address) => Ok(QuotaEntity::Ip(Some(address))),
+            None => Err(invalid(format!(
+                "{text} is not a valid IP address; host names are not supported."
+            ))),
+        },
+        (_, _, Some(_)) => Err(invalid(
+            "Invalid quota entity combination, IP entity should not be combined with User or \
+             ClientId",
+        )),
+    }
+}
+
+/// An IPv4 or IPv6 address, the latter also in brackets, in the form that connections have.
+pub(crate) fn parse_address(text: &str) -> Option<IpAddr> {
+    let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
+    let address: IpAddr = bare.unwrap_or(text).parse().ok()?;
+    Some(address.to_canonical())
+}
+
+fn parse_value(key: QuotaKey, value: f64) -> ItemResult<QuotaValue> {
+    let name = key.name();
+    let integer = match key {
+        QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => {
+            Some((i64::MAX as f64, "a LONG"))
+        }
+        QuotaKey::ConnectionCreationRate => Some((f64::from(i32::MAX), "an INT")),
+        QuotaKey::RequestPercentage | QuotaKey::ControllerMutationRate => None,
+    };
+    let message = match (QuotaValue::new(value), integer) {
+        (None, _) if value <= 0.0 => format!("Quota {name} must be greater than 0"),
+        (_, Some((max, kind))) if value > max => {
+            format!("Proposed value for {name} is too large for {kind}.")
+        }
+        (None, _) => format!("Quota {name} must be a finite number"),
+        (Some(_), Some(_)) if value.fract() > 1e-6 => {
+            format!("{name} cannot be a fractional value.")
+        }
+        (Some(value), _) => return Ok(value),
+    };
+    Err(invalid(message))
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
+}
+
+impl AlterClientQuotas {
+    pub(crate) fn write(&self, w: &mut Writer) {
+        w.list(self.entries.iter(), |w, entry| {
+            entry.entity.write(w);
+            w.list(entry.changes.iter(), |w, (key, value)| {
+                w.u8(*key as u8);
+                w.option(*value, |w, value| w.u64(value.get().to_bits()));
+            });
+        });
+        w.bool(self.validate_only);
+    }
+
+    pub(crate) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let entry = |r: &mut Reader<'_>| {
+            Ok(QuotaAlteration {
+                entity: QuotaEntity::read(r)?,
+                changes: r.list(|r| Ok((QuotaKey::read(r)?, r.option(QuotaValue::read)?)))?,
+            })
+        };
+        Ok(Self {
+            entries: r.list(entry)?,
+            validate_only: r.bool()?,
+        })
+    }
+}

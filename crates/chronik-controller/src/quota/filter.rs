@@ -1,0 +1,100 @@
+//! The filter of DescribeClientQuotas, with Kafka's validation.
+
+use std::collections::BTreeMap;
+
+use chronik_types::ErrorCode;
+
+use super::alteration::{invalid, parse_address};
+use super::{CLIENT_ID, IP, QuotaEntity, USER};
+use crate::response::{ApiError, ItemResult};
+
+const MATCH_EXACT: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
+const MATCH_ANY: i8 = 2;
+
+/// Selects entities.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuotaFilter {
+    components: BTreeMap<&'static str, Match>,
+    /// Whether an entity may have no part beyond the components.
+    is_strict: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Match {
+    /// This name, or with `None` the default entity.
+    Exact(Option<String>),
+    /// Any name, and the default entity.
+    Any,
+}
+
+impl QuotaFilter {
+    /// Validates a filter as a client sent it: entity type, match type and name of each component.
+    pub fn parse<'a>(
+        given: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
+        is_strict: bool,
+    ) -> ItemResult<Self> {
+        let mut components = BTreeMap::new();
+        for (kind, match_type, name) in given {
+            if kind.is_empty() {
+                return Err(invalid("Invalid empty entity type."));
+            }
+            let Some(kind) = [USER, CLIENT_ID, IP].into_iter().find(|k| *k == kind) else {
+                let message = format!("Unsupported entity type {kind}");
+                return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+            };
+            if components.contains_key(kind) {
+                return Err(invalid(format!(
+                    "Entity type {kind} cannot appear more than once in the filter."
+                )));
+            }
+            components.insert(kind, parse_match(kind, match_type, name)?);
+        }
+        if components.contains_key(IP) && components.len() > 1 {
+            return Err(invalid(
+                "Invalid entity filter component combination. IP filter component should not be \
+                 used with user or clientId filter component.",
+            ));
+        }
+        Ok(Self {
+            components,
+            is_strict,
+        })
+    }
+
+    /// Whether the filter selects this entity.
+    #[must_use]
+    pub fn matches(&self, entity: &QuotaEntity) -> bool {
+        let parts = entity.parts();
+        let matching = parts.iter().filter(|(kind, name)| {
+            self.components.get(kind).is_some_and(|rule| match rule {
+                Match::Exact(wanted) => wanted == name,
+                Match::Any => true,
+            })
+        });
+        matching.count() == self.components.len()
+            && (!self.is_strict || parts.len() == self.components.len())
+    }
+}
+
+fn parse_match(kind: &str, match_type: i8, name: Option<&str>) -> ItemResult<Match> {
+    let message = match (match_type, name) {
+        (MATCH_EXACT, Some(name)) => {
+            // An address has several spellings, and entities have the canonical one.
+            let address = parse_address(name).filter(|_| kind == IP);
+            let name = address.map_or_else(|| name.to_owned(), |address| address.to_string());
+            return Ok(Match::Exact(Some(name)));
+        }
+        (MATCH_DEFAULT, None) => return Ok(Match::Exact(None)),
+        (MATCH_ANY, None) => return Ok(Match::Any),
+        (MATCH_EXACT, None) => "Request specified MATCH_TYPE_EXACT, but set match string to null.",
+        (MATCH_DEFAULT, Some(_)) => {
+            "Request specified MATCH_TYPE_DEFAULT, but also specified a match string."
+        }
+        (MATCH_ANY, Some(_)) => {
+            "Request specified MATCH_TYPE_SPECIFIED, but also specified a match string."
+        }
+        _ => return Err(invalid(format!("Unknown match type {match_type}"))),
+    };
+    Err(invalid(message))
+}

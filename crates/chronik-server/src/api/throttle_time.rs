@@ -1,0 +1,54 @@
+//! The `throttle_time_ms` field of responses. A handler's response must be in one of the two lists.
+
+use std::time::Duration;
+
+use chronik_protocol::generated;
+
+/// A response that can be throttled.
+pub(crate) trait ThrottleTime {
+    /// Sets `throttle_time_ms`. A response or version without the field ignores it.
+    fn set_throttle_time(&mut self, _throttle: Duration) {}
+}
+
+/// A throttle time as responses carry it.
+pub(super) fn millis(throttle: Duration) -> i32 {
+    i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX)
+}
+
+macro_rules! with_field {
+    ($($response:ident)*) => {
+        $(impl ThrottleTime for generated::$response {
+            fn set_throttle_time(&mut self, throttle: Duration) {
+                self.throttle_time_ms = millis(throttle);
+            }
+        })*
+    };
+}
+
+macro_rules! without_field {
+    ($($response:ident)*) => {
+        $(impl ThrottleTime for generated::$response {})*
+    };
+}
+
+with_field! {
+    ProduceResponse FetchResponse ListOffsetsResponse MetadataResponse OffsetCommitResponse
+    OffsetFetchResponse FindCoordinatorResponse JoinGroupResponse HeartbeatResponse
+    LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse ListGroupsResponse
+    ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
+    InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse CreateAclsResponse
+    DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse AlterReplicaLogDirsResponse
+    DescribeLogDirsResponse CreatePartitionsResponse CreateDelegationTokenResponse
+    RenewDelegationTokenResponse ExpireDelegationTokenResponse DescribeDelegationTokenResponse
+    DeleteGroupsResponse ElectLeadersResponse IncrementalAlterConfigsResponse
+    AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse OffsetDeleteResponse
+    DescribeClientQuotasResponse AlterClientQuotasResponse DescribeUserScramCredentialsResponse
+    AlterUserScramCredentialsResponse UpdateFeaturesResponse DescribeClusterResponse
+    DescribeProducersResponse UnregisterBrokerResponse ListConfigResourcesResponse
+    DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
+}
+
+without_field! {
+    SaslHandshakeResponse SaslAuthenticateResponse DescribeQuorumResponse OperateClusterResponse
+    DescribeOperationsResponse RecoverQuorumResponse
+}
