@@ -21,6 +21,9 @@ use chronik_variants::BrokenVariant;
 /// The pause after an answer that cannot be used. Short (Kafka's `replica.fetch.backoff.ms` is a
 /// second): after an election the leader may learn of it last, and commits nothing while we pause.
 const PAUSE: Duration = Duration::from_millis(25);
+/// The first pause in a leader epoch, which doubles from there: the leader usually applies the same
+/// metadata a moment later.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 /// The follower's own log at one moment.
 #[derive(Clone, Copy)]
@@ -133,6 +136,8 @@ pub struct Follower {
     leader_high_watermark: Offset,
     leader_log_start: Offset,
     activity: Activity,
+    /// The pause after the next answer that cannot be used.
+    backoff: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -164,6 +169,7 @@ impl Follower {
             leader_high_watermark: Offset::ZERO,
             leader_log_start: Offset::ZERO,
             activity: Activity::Ready,
+            backoff: FIRST_PAUSE,
         }
     }
 
@@ -260,7 +266,10 @@ impl Follower {
     }
 
     fn pause(&mut self, now: Instant) -> FollowerEffect {
-        FollowerEffect::Pause(self.on_failed(now))
+        let until = now + self.backoff;
+        self.backoff = (self.backoff * 2).min(PAUSE);
+        self.activity = Activity::Paused(until);
+        FollowerEffect::Pause(until)
     }
 
     fn advance(&mut self, log: &FollowerLog<'_>) -> Option<Progress> {

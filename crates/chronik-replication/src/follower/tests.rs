@@ -196,7 +196,7 @@ fn a_log_outside_the_leaders_starts_anew_where_the_leader_does() {
         };
         log.answer(&mut follower, &answer)
     };
-    let pause = FollowerEffect::Pause(NOW + PAUSE);
+    let pause = FollowerEffect::Pause(NOW + FIRST_PAUSE);
     let log = || Log(0, &[(1, 0)], 5);
     assert_eq!(
         out_of_range(log(), Some(at(7))),
@@ -242,7 +242,7 @@ fn nothing_more_is_committed_until_a_log_has_begun_anew() {
 fn after_an_error_it_pauses_and_when_fenced_it_waits_for_the_metadata() {
     let log = Log(0, &[(1, 0)], 5);
     let mut follower = Follower::new(epoch(9), None, at(0));
-    let until = NOW + PAUSE;
+    let until = NOW + FIRST_PAUSE;
     let effect = log.answer(&mut follower, &error(ErrorCode::UnknownLeaderEpoch));
     assert_eq!(effect, FollowerEffect::Pause(until));
     let fetches =

@@ -182,9 +182,6 @@ impl ReplicaManager {
                 }
             }
         }
-        if broker_epoch.is_some() {
-            self.give_up_moved(&changed, was_registered).await;
-        }
         for of_topic in changed.chunk_by(|(a, _), (b, _)| a.id == b.id) {
             let lists = ThrottleLists::of(image, of_topic[0].0);
             for (topic, partition) in of_topic {
@@ -193,6 +190,10 @@ impl ReplicaManager {
                 self.apply_partition(image, topic, *partition, &lists, broker_epoch)
                     .await;
             }
+        }
+        // After the roles: producers wait for those, and this waits for the disk.
+        if broker_epoch.is_some() {
+            self.give_up_moved(&changed, was_registered).await;
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {
