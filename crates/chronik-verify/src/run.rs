@@ -173,7 +173,10 @@ impl Run {
         Ok(())
     }
 
-    async fn start_writers(&self, stop: &watch::Sender<bool>) -> Result<JoinSet<()>, ClientError> {
+    async fn start_writers(
+        &self,
+        stop: &watch::Sender<bool>,
+    ) -> Result<JoinSet<Option<String>>, ClientError> {
         // All producers connect before the first one writes: a fault may follow the first record.
         let mut producers = Vec::new();
         for _ in 0..self.options.producers {
@@ -195,8 +198,7 @@ impl Run {
                 .workload
                 .clone()
                 .write(producer, writer, stop.subscribe());
-            // The history has the records that failed.
-            writers.spawn(async move { drop(writing.await) });
+            writers.spawn(async move { writing.await.first().map(ToString::to_string) });
         }
         Ok(writers)
     }
@@ -230,9 +232,14 @@ impl Run {
     }
 
     /// The steps after the duration. The error says why the history is incomplete.
-    async fn finish(&self, client: &Client, writers: JoinSet<()>) -> Result<(), String> {
+    async fn finish(
+        &self,
+        client: &Client,
+        writers: JoinSet<Option<String>>,
+    ) -> Result<(), String> {
         let pending = async { Ok(writers.join_all().await) };
-        self.step("pending records were not acknowledged", pending)
+        let failures = self
+            .step("pending records were not acknowledged", pending)
             .await?;
         let ends = self
             .step("the final read did not finish", self.read_all())
@@ -243,7 +250,11 @@ impl Run {
         }
         let offsets = self.fetch_offsets(client);
         self.step("the committed offsets could not be fetched", offsets)
-            .await
+            .await?;
+        match failures.into_iter().flatten().next() {
+            Some(cause) => Err(format!("a producer failed: {cause}")),
+            None => Ok(()),
+        }
     }
 
     async fn step<T>(
