@@ -15,6 +15,9 @@ use std::time::Duration;
 /// The release of Kafka whose tools and broker the suites use; `tests/clients/pom.xml` pins the jars.
 pub(crate) const KAFKA_VERSION: &str = "4.3.1";
 
+/// Selects another release for `cargo xtask kafka`, once [`kafka_release`] has installed it.
+pub(crate) const KAFKA_VERSION_VARIABLE: &str = "XTASK_KAFKA_VERSION";
+
 const STEP_MAX: Duration = Duration::from_secs(600);
 
 /// A program, and the Debian packages that bring it.
@@ -44,7 +47,8 @@ pub(crate) fn clients_python() -> Option<PathBuf> {
 
 /// The folder with Kafka's jars, once it is set up.
 pub(crate) fn kafka_libs() -> Option<PathBuf> {
-    let folder = kafka_folder();
+    let version = std::env::var(KAFKA_VERSION_VARIABLE);
+    let folder = kafka_folder(version.as_deref().unwrap_or(KAFKA_VERSION));
     folder
         .join("pom.xml")
         .is_file()
@@ -60,8 +64,8 @@ pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     installed(name).then(|| PathBuf::from(name))
 }
 
-fn kafka_folder() -> PathBuf {
-    target().join(format!("clients/kafka-{KAFKA_VERSION}"))
+fn kafka_folder(version: &str) -> PathBuf {
+    target().join(format!("clients/kafka-{version}"))
 }
 
 fn venv_python(venv: &Path) -> Option<PathBuf> {
@@ -208,14 +212,24 @@ fn venv(folder: &Path, requirements: &str, log: &Path) -> Result<(), String> {
 
 /// Kafka's tools and broker, as the pom pins them.
 fn kafka(log: &Path) -> Result<(), String> {
-    let pom = root().join("tests/clients/pom.xml");
-    let folder = kafka_folder();
+    kafka_release(KAFKA_VERSION, log)
+}
+
+/// Installs the pom's artifacts of a Kafka release.
+pub(crate) fn kafka_release(version: &str, log: &Path) -> Result<(), String> {
+    let pinned = root().join("tests/clients/pom.xml");
+    let text =
+        std::fs::read_to_string(&pinned).map_err(|e| format!("{}: {e}", pinned.display()))?;
+    let text = text.replace(KAFKA_VERSION, version);
+    let folder = kafka_folder(version);
     let stamp = folder.join("pom.xml");
-    if same(&pom, &stamp) {
+    if std::fs::read_to_string(&stamp).is_ok_and(|installed| installed == text) {
         return Ok(());
     }
     let _ = std::fs::remove_dir_all(&folder);
     create_dir(&folder)?;
+    let pom = folder.join("wanted.xml");
+    std::fs::write(&pom, text).map_err(|e| format!("{}: {e}", pom.display()))?;
     let mut maven = command("mvn");
     maven
         .args(["--quiet", "--batch-mode", "--file"])

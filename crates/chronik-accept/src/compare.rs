@@ -6,7 +6,7 @@
 //! - both warm, the page cache full before each run where the machine lets it (`workload`, `machine`);
 //! - pairs in the order A B B A, the first pair discarded (here);
 //! - what was produced is read back and counted before its figure counts (`workload`);
-//! - a target is met when eight pairs of nine meet it (`stats`, `report`);
+//! - a throughput target is met by the median (`ratios`), any other by nearly all pairs (`stats`);
 //! - compaction, where nothing is wanted but to know, has three pairs (`compaction`).
 //!
 //! Raw figures are written as each run ends, the page at the end. Not resumable.
@@ -15,14 +15,17 @@ mod broker;
 mod compaction;
 mod cpu;
 mod machine;
+mod ratios;
 mod report;
 mod stats;
+mod throughput;
 mod workload;
 
 use std::path::Path;
 
 use crate::{Setup, tools};
 use broker::{Broker, System};
+use throughput::THROUGHPUT;
 use workload::{Runs, Session};
 
 /// The name of this run.
@@ -64,20 +67,22 @@ pub(crate) struct Plan {
 }
 
 /// What a claim needs: pairs, records of warm-up, and seconds of latency at 4,883 records each.
-const CLAIM_PAIRS: usize = 9;
+const CLAIM_PAIRS: usize = 5;
 const CLAIM_WARMUP: u64 = 20_000_000;
 const CLAIM_SECONDS: f64 = 20.5;
 
-const WORKLOADS: [&str; 4] = ["produce", "latency", "tail", COMPACTION];
+const WORKLOADS: [&str; 4] = [THROUGHPUT, "latency", "tail", COMPACTION];
 const COMPACTION: &str = "compaction";
 const COMPACTION_PAIRS: usize = 3;
+/// The pairs after which the bare program runs.
+const BARE_PAIRS: usize = 3;
 
 impl Plan {
     fn of(args: &Options, only: &[String]) -> Result<Self, String> {
         let base = if args.quick {
-            (3, 2_000_000, 5_000_000, 22.0, 8.0)
+            (3, 1_000_000, 5_000_000, 22.0, 8.0)
         } else {
-            (9, 4_000_000, 20_000_000, 25.0, 20.0)
+            (5, 1_000_000, 20_000_000, 22.0, 20.0)
         };
         let known = |name: &&String| !WORKLOADS.contains(&name.as_str());
         if let Some(unknown) = only.iter().find(known) {
@@ -184,6 +189,13 @@ pub fn run(
     let old = std::fs::read_to_string(page).unwrap_or_default();
     let text = report::page(&plan, &facts, &session.runs, &old);
     std::fs::write(page, text).map_err(|e| format!("{}: {e}", page.display()))?;
+    if plan.measures(THROUGHPUT) {
+        let (plot, svg) = (
+            page.with_extension("svg"),
+            ratios::plot(&session.runs, &options.kafka_version),
+        );
+        std::fs::write(&plot, svg).map_err(|e| format!("{}: {e}", plot.display()))?;
+    }
     println!("{}", report::summary(&plan, &session.runs));
     println!("page: {}", page.display());
     Ok(())
@@ -199,16 +211,15 @@ fn measure(plan: &Plan, session: &mut Session<'_>, brokers: &[Broker; 2]) -> Res
                 broker.node.resume()?;
                 session.settle(broker)?;
                 match workload {
-                    "produce" => session.produce_and_catch_up(broker, pair)?,
+                    THROUGHPUT => session.throughput(broker, pair)?,
                     "latency" => session.latency(broker, pair)?,
                     COMPACTION => session.compaction(broker, pair)?,
                     _ => session.tail(broker, pair)?,
                 }
                 broker.node.pause()?;
             }
-            if workload == "produce" {
-                session.bare("window", pair)?;
-                session.bare("fixed", pair)?;
+            if workload == THROUGHPUT && (1..=BARE_PAIRS).contains(&pair) {
+                session.bare_programs(pair)?;
             }
         }
     }
@@ -250,7 +261,7 @@ mod tests {
         plan.fill = false;
         plan.latency_seconds = 20.0;
         assert_eq!(plan.shortfalls("latency").len(), 4);
-        assert_eq!(plan.shortfalls("produce").len(), 3);
+        assert_eq!(plan.shortfalls(THROUGHPUT).len(), 3);
     }
 
     #[test]

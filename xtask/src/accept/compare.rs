@@ -5,22 +5,25 @@ use crate::process::{built, cargo, run_shown_to_end, tail, target};
 use crate::{rdkafka, setup};
 use std::path::PathBuf;
 
+/// The release of Kafka that is measured unless another is named.
+const KAFKA_COMPARED: &str = "4.4.0";
+
 #[derive(clap::Args, Default)]
 pub(crate) struct Compare {
     /// Three pairs and a short warm-up, within 20 minutes; too few for a claim
     #[arg(long)]
     quick: bool,
-    /// Measure only this: produce (and catch-up), latency, tail or compaction; may be repeated. The
-    /// page keeps its other sections
+    /// Measure only this: throughput, latency, tail or compaction; may be repeated. The page keeps
+    /// its other sections
     #[arg(long, value_name = "WORKLOAD")]
     only: Vec<String>,
     /// Pairs of runs after the discarded first pair
     #[arg(long)]
     pairs: Option<usize>,
-    /// Records of 1 KiB in a produce run; compaction uses at most a million
+    /// Records of 1 KiB in a throughput run; compaction uses at most a million
     #[arg(long)]
     records: Option<u64>,
-    /// Records of 1 KiB that warm up each broker
+    /// Records of 1 KiB that warm up Kafka
     #[arg(long)]
     warmup_records: Option<u64>,
     /// Measured seconds of a latency run; 22 give 100,000 samples
@@ -32,6 +35,9 @@ pub(crate) struct Compare {
     /// The binary to measure, instead of this checkout's release build
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// The release of Kafka to compare with [default: 4.4.0]
+    #[arg(long, value_name = "VERSION")]
+    kafka_version: Option<String>,
     /// The page to write [default: target/accept/compare.md]
     #[arg(long)]
     page: Option<PathBuf>,
@@ -81,6 +87,9 @@ pub(crate) fn run_compare(args: &Compare) -> Result<(), String> {
     let client = rdkafka::build(&log).map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))?;
     let mut run = runs(COMPARE, "debug", Some(binary), "work-compare", Some(client))?;
     write_results(&mut run, COMPARE, args.page.as_deref());
-    run.args(["--kafka-version", setup::KAFKA_VERSION]);
+    let version = args.kafka_version.as_deref().unwrap_or(KAFKA_COMPARED);
+    setup::kafka_release(version, &log)?;
+    run.env(setup::KAFKA_VERSION_VARIABLE, version);
+    run.args(["--kafka-version", version]);
     run_shown_to_end(run.args(args.forwarded()))
 }

@@ -10,7 +10,9 @@ use chronik_testkit::stats::median;
 
 use super::broker::System;
 use super::machine::{self, said};
+use super::ratios::{ratios, tables};
 use super::stats::{Agreement, spread};
+use super::throughput::THROUGHPUT;
 use super::workload::Runs;
 use super::{COMPACTION, Plan, WORKLOADS};
 
@@ -75,27 +77,12 @@ struct Section {
     figures: &'static [Figure],
 }
 
-const LOAD: &[Figure] = &[
-    ("cpu_per_gb", "CPU-s/GB", 3),
-    ("user_per_gb", "user", 3),
-    ("kernel_per_gb", "kernel", 3),
-    ("mb_per_s", "MB/s", 0),
-    ("core_busy", "broker's core busy", 2),
-    ("disk_share", "share that was read from the disk", 2),
-];
-
-const SECTIONS: [Section; 5] = [
+const SECTIONS: [Section; 4] = [
     Section {
-        name: "produce",
-        workload: "produce",
-        title: "Produce: 1 KiB, 16 partitions, acks=all, 64 KiB batches",
-        figures: LOAD,
-    },
-    Section {
-        name: "catch-up",
-        workload: "produce",
-        title: "Catch-up: the same records read back from the page cache",
-        figures: LOAD,
+        name: THROUGHPUT,
+        workload: THROUGHPUT,
+        title: "Throughput: 16 partitions, acks=all",
+        figures: &[],
     },
     Section {
         name: "tail",
@@ -200,8 +187,8 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          | commit | {} |\n| Chronik | {}; defaults, durability class `quorum-fsync`; `{}` |\n\
          | Kafka | {version}, {}; one combined node, default durability (page cache) |\n\
          | Kafka's flags | `{}` |\n| client | {}, built by `tests/clients/rdkafka` |\n\
-         | warm-up | {} records of 1 KiB written and read, each broker |\n\
-         | a produce run | {} records |\n| pairs | {} after a discarded one |\n\
+         | warm-up | {} records of 1 KiB written and read by Kafka; at most a million by Chronik |\n\
+         | a throughput run | {} records |\n| pairs | {} after a discarded one |\n\
          | raw figures | `target/accept/parts/compare/{raw}` |\n\n\
          Broker on core 0, client on core 1. Both brokers stay up, and the one that is not measured \
          is stopped with SIGSTOP: a restart would throw away what the JVM compiled. After \
@@ -212,8 +199,8 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          before the next run. GB is 10^9 bytes of payload. CPU is nanoseconds of the broker's threads \
          (`schedstat`); user and kernel time are in steps of 10 ms. Work that the kernel does for the \
          disk in threads of its own is charged to neither. Entries are the median of the pairs \
-         [lowest, highest]; ratios are Chronik's figure divided by Kafka's, pair by pair. A target is met when \
-         eight of nine pairs meet it, each by itself, or all of fewer.\n\n\
+         [lowest, highest]; ratios are Chronik's figure divided by Kafka's, pair by pair. A throughput target is met by \
+         the median; any other when eight of nine pairs meet it, or all of fewer.\n\n\
          Compaction begins when a written topic's `cleanup.policy` changes, and ends when the broker \
          has recorded that all closed segments are clean. The segments are in the page cache. Afterwards the \
          last record of every key is read back.\n",
@@ -250,12 +237,9 @@ impl Section {
             text.push('\n');
         }
         text.push_str(&self.table(runs));
-        if self.name == "produce" {
-            text.push_str(&bare(runs));
-        }
         let pairs = plan.pairs_of(self.workload);
         let claim = claim(plan, self.workload).map(|claim| format!(" {claim}"));
-        let claim = claim.filter(|_| !targets.is_empty()).unwrap_or_default();
+        let claim = claim.unwrap_or_default();
         let Facts { time, commit, .. } = facts;
         let processors = facts.machine.split(',').next().unwrap_or_default();
         let made = format!("{time}, commit {commit}, {processors}, {pairs} pairs");
@@ -264,6 +248,9 @@ impl Section {
     }
 
     fn table(&self, runs: &Runs) -> String {
+        if self.name == THROUGHPUT {
+            return tables(runs);
+        }
         let mut table = "| | Chronik | Kafka | ratio |\n|---|---|---|---|\n".to_owned();
         for (figure, heading, decimals) in self.figures {
             let of = |system: System| runs.column(self.name, system.name(), figure);
@@ -277,27 +264,6 @@ impl Section {
     }
 }
 
-/// The floor of a produce.
-fn bare(runs: &Runs) -> String {
-    let mut text = String::new();
-    for (variant, what) in [("window", "window"), ("fixed", "512 KiB")] {
-        let cpu = runs.column("bare", variant, "cpu_per_gb");
-        let rate = runs.column("bare", variant, "mb_per_s");
-        let _ = writeln!(
-            text,
-            "\nThe bare program, a sync per {what}: {} CPU-s/GB at {} MB/s.",
-            spread(&cpu, 3),
-            spread(&rate, 0)
-        );
-    }
-    text
-}
-
-fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
-    let ratios = ours.iter().zip(theirs).map(|(a, b)| a / b);
-    ratios.filter(|ratio| ratio.is_finite()).collect()
-}
-
 /// A line for each target of a section: met or missed, by how many pairs, and the medians.
 fn targets(section: &str, runs: &Runs) -> Vec<String> {
     let of = |figure| {
@@ -305,14 +271,6 @@ fn targets(section: &str, runs: &Runs) -> Vec<String> {
         (of(CHRONIK), of(KAFKA))
     };
     let lines = match section {
-        "produce" => {
-            let (ours, kafka) = of("cpu_per_gb");
-            let floors = floor(runs).into_iter().zip(kafka);
-            let limits: Vec<f64> = floors.map(|(f, k)| (0.5 * k).max(1.3 * f)).collect();
-            let target = "CPU-s/GB at most the larger of 0.5 x Kafka's and 1.3 x the bare \
-                          program's cheaper variant";
-            vec![verdict(target, &ours, &limits)]
-        }
         "tail" => {
             let (ours, kafka) = of("cpu_per_gb");
             let limits: Vec<f64> = kafka.iter().map(|kafka| 0.7 * kafka).collect();
@@ -322,9 +280,10 @@ fn targets(section: &str, runs: &Runs) -> Vec<String> {
             let [p50, p99, p999] = ["p50_ms", "p99_ms", "p999_ms"].map(of);
             let windows = runs.column(section, CHRONIK, "window_ms");
             let limits: Vec<f64> = p50.1.iter().zip(windows).map(|(k, w)| k + w).collect();
+            let halves: Vec<f64> = p99.1.iter().map(|kafka| kafka / 2.0).collect();
             let target = "p50 ms at most one journal window above Kafka's";
             vec![
-                verdict("p99 ms below Kafka's", &p99.0, &p99.1),
+                verdict("p99 ms at most half of Kafka's", &p99.0, &halves),
                 verdict("p99.9 ms below Kafka's", &p999.0, &p999.1),
                 verdict(target, &p50.0, &limits),
             ]
@@ -332,17 +291,6 @@ fn targets(section: &str, runs: &Runs) -> Vec<String> {
         _ => Vec::new(),
     };
     lines.into_iter().flatten().collect()
-}
-
-/// The cheaper variant of the bare program, pair by pair.
-fn floor(runs: &Runs) -> Vec<f64> {
-    let of = |variant| runs.column("bare", variant, "cpu_per_gb");
-    let (window, fixed) = (of("window"), of("fixed"));
-    window
-        .iter()
-        .zip(&fixed)
-        .map(|(one, other)| one.min(*other))
-        .collect()
 }
 
 fn verdict(target: &str, ours: &[f64], limits: &[f64]) -> Option<String> {

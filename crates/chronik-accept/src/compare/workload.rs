@@ -1,8 +1,7 @@
 //! The workloads of a comparison, each one run of one system, and the runs as they end.
 //!
-//! A produce counts only when all its records have been read back, each once; that reading is the
-//! catch-up workload. The price of a tail fetch is what a broker spends more on a load when a
-//! consumer follows it, so each tail run makes the load twice.
+//! The price of a tail fetch is what a broker spends more on a load when a consumer follows it, so
+//! each tail run makes the load twice. The throughput workloads are in `throughput`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,9 +13,10 @@ use std::time::{Duration, Instant};
 use chronik_testkit::process::{supervised, wait};
 use serde_json::{Value, json};
 
-use super::broker::{BROKER_CORE, Broker, on_client_core};
+use super::broker::{BROKER_CORE, Broker, System, on_client_core};
 use super::cpu::{Sample, Used};
 use super::machine::{PageCache, until_calm};
+use super::throughput::Requests;
 use super::{Plan, create_dir};
 
 const SIZE: u64 = 1024;
@@ -110,7 +110,11 @@ impl<'a> Session<'a> {
 
     /// Writes and reads until a virtual machine has compiled what it will; nothing counts.
     pub(super) fn warm(&self, broker: &Broker) -> Result<(), String> {
-        let records = self.plan.warmup_records;
+        let records = match broker.system {
+            System::Kafka => self.plan.warmup_records,
+            // Enough to prepare all of its journal files.
+            System::Chronik => self.plan.warmup_records.min(1_000_000),
+        };
         if records == 0 {
             return Ok(());
         }
@@ -123,32 +127,6 @@ impl<'a> Session<'a> {
     /// After a stop: sessions, connections and caches are as in any running broker again.
     pub(super) fn settle(&self, broker: &Broker) -> Result<(), String> {
         self.produce(broker, "settle", 50_000).map(drop)
-    }
-
-    pub(super) fn produce_and_catch_up(
-        &mut self,
-        broker: &Broker,
-        pair: usize,
-    ) -> Result<(), String> {
-        let (topic, records) = (format!("produce-{pair}"), self.plan.records);
-        self.fill()?;
-        let (produced, produce) = measured(broker, || self.produce(broker, &topic, records))?;
-        let (consumed, consume) = measured(broker, || self.consume(broker, &topic, records))?;
-        self.delete(broker, &topic, records * SIZE)?;
-        for (workload, used, said) in [
-            ("produce", produced, produce),
-            ("catch-up", consumed, consume),
-        ] {
-            let run = Run {
-                workload,
-                system: broker.system.name(),
-                pair,
-                figures: load_figures(&used, &said)?,
-            };
-            self.runs
-                .add(run, &json!({"cpu": used.json(), "client": said}))?;
-        }
-        Ok(())
     }
 
     pub(super) fn latency(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
@@ -218,15 +196,22 @@ impl<'a> Session<'a> {
         self.runs.add(run, &raw)
     }
 
-    /// The I/O of a produce without a broker, as much of it as in a produce run.
-    pub(super) fn bare(&mut self, sync: &str, pair: usize) -> Result<(), String> {
+    /// The I/O of a workload without a broker.
+    pub(super) fn bare(
+        &mut self,
+        workload: &'static str,
+        sync: &'static str,
+        requests: Requests,
+        bytes: u64,
+        pair: usize,
+    ) -> Result<(), String> {
         let dir = self.dir.join("bare");
         create_dir(&dir)?;
         self.fill()?;
-        let mut receiver = Receiver::start(self.client, &dir, sync)?;
-        let bytes = self.plan.records * SIZE;
+        let mut receiver = Receiver::start(self.client, &dir, sync, requests)?;
         let mut sender = on_client_core(self.client);
-        sender.args(["bare-send", "--to", &receiver.address, "--bytes"]);
+        sender.args(["bare-send", "--request-bytes", &requests.bytes.to_string()]);
+        sender.args(["--to", &receiver.address, "--bytes"]);
         let sent = sender.arg(bytes.to_string()).status();
         if !sent.map_err(|e| e.to_string())?.success() {
             return Err("the bare sender failed".to_owned());
@@ -234,8 +219,8 @@ impl<'a> Session<'a> {
         let said = receiver.report()?;
         std::fs::remove_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
         let run = Run {
-            workload: "bare",
-            system: if sync == "window" { "window" } else { "fixed" },
+            workload,
+            system: sync,
             pair,
             figures: vec![
                 ("cpu_per_gb", number(&said, "cpu_per_gb")?),
@@ -259,7 +244,12 @@ impl<'a> Session<'a> {
         self.say(broker, "produce", topic, &args)
     }
 
-    fn consume(&self, broker: &Broker, topic: &str, records: u64) -> Result<Value, String> {
+    pub(super) fn consume(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        records: u64,
+    ) -> Result<Value, String> {
         let said = self.say(
             broker,
             "consume",
@@ -326,7 +316,7 @@ impl<'a> Session<'a> {
 }
 
 /// What the broker used while the work was done, and what the work said.
-fn measured(
+pub(super) fn measured(
     broker: &Broker,
     work: impl FnOnce() -> Result<Value, String>,
 ) -> Result<(Used, Value), String> {
@@ -335,7 +325,7 @@ fn measured(
     Ok((Sample::take(broker.pid())?.since(&before), said))
 }
 
-fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, String> {
+pub(super) fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, String> {
     let gb = gb(said)?;
     Ok(vec![
         ("cpu_per_gb", used.cpu / gb),
@@ -383,10 +373,16 @@ struct Receiver {
 }
 
 impl Receiver {
-    fn start(program: &Path, dir: &Path, sync: &str) -> Result<Self, String> {
+    fn start(program: &Path, dir: &Path, sync: &str, requests: Requests) -> Result<Self, String> {
         let mut receiver = supervised("taskset");
         receiver.args(["-c", BROKER_CORE]).arg(program);
-        receiver.args(["bare-receive", "--sync", sync, "--dir"]);
+        receiver.args([
+            "bare-receive",
+            "--request-bytes",
+            &requests.bytes.to_string(),
+        ]);
+        receiver.args(["--in-flight", &requests.in_flight.to_string()]);
+        receiver.args(["--sync", sync, "--dir"]);
         let mut child = receiver
             .arg(dir)
             .stdout(Stdio::piped())

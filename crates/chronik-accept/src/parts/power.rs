@@ -81,6 +81,9 @@ async fn cut(
         image.copy()?;
         node.kill()?;
         image.go_on_from_the_copy()?;
+        // Every other round syncs all appends in their segments, as only large ones are otherwise.
+        let bypass = (round % 2 == 1).then_some(("CHRONIK_JOURNAL_BYPASS_BYTES", "1"));
+        let environment: Vec<_> = environment.iter().copied().chain(bypass).collect();
         node = setup.node(&data, &at, &environment).start()?;
         progress(format_args!("power ({durability}): {round} of {rounds}"));
     }

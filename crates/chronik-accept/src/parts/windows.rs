@@ -1,5 +1,6 @@
 //! One `fdatasync` per commit window, whatever the number of partitions: what `strace` sees on the
-//! journal is compared with the windows the node counts itself.
+//! journal is compared with the windows the node counts itself. The same trace bounds the system calls
+//! of a produce request.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -18,6 +19,12 @@ const CONNECTIONS: u32 = 8;
 /// Requests under way on each connection.
 const PIPELINE: usize = 8;
 const VALUE_BYTES: usize = 200;
+
+/// Socket and file calls of a small request beside its share of a commit, if nothing is batched: the
+/// read, the segment write, the response, and now and then an index entry.
+const CALLS_PER_REQUEST_MAX: f64 = 3.5;
+/// The write and the sync of the journal.
+const CALLS_PER_COMMIT: u64 = 2;
 
 /// What a window that is open while counting begins or ends may make of a difference.
 const ROUNDING: u64 = 2;
@@ -47,6 +54,8 @@ struct Counted {
     /// Seen from outside.
     journal_syncs: u64,
     other_syncs: u64,
+    /// System calls on sockets and files.
+    calls: u64,
 }
 
 impl Counted {
@@ -63,6 +72,14 @@ impl Counted {
                 per_thousand(self.other_syncs)
             ),
             self.windows > 0 && self.journal_syncs.abs_diff(self.windows) <= ROUNDING,
+        );
+        let own = self.calls.saturating_sub(self.windows * CALLS_PER_COMMIT);
+        let per_request = per_thousand(own) / 1e3;
+        outcome.judge(
+            format!("socket and file system calls of a request, {partitions} partitions"),
+            format!("at most {CALLS_PER_REQUEST_MAX}, beside the commits"),
+            format!("{per_request:.2}"),
+            per_request <= CALLS_PER_REQUEST_MAX,
         );
     }
 }
@@ -86,13 +103,15 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     let after = windows()?;
     strace.detach()?;
     let trace = std::fs::read(&trace).map_err(Failure::io("the trace"))?;
-    let (journal_syncs, other_syncs) = syncs(&String::from_utf8_lossy(&trace));
+    let trace = String::from_utf8_lossy(&trace);
+    let (journal_syncs, other_syncs) = syncs(&trace);
     node.terminate()?;
     Ok(Counted {
         requests,
         windows: after - before,
         journal_syncs,
         other_syncs,
+        calls: io_calls(&trace),
     })
 }
 
@@ -121,7 +140,7 @@ impl Strace {
                 "-f",
                 "-y",
                 "-e",
-                "trace=fdatasync,fsync",
+                "trace=%desc,%network,%file",
                 "-p",
                 &pid.to_string(),
                 "-o",
@@ -168,6 +187,14 @@ fn syncs(trace: &str) -> (u64, u64) {
     (journal.len() as u64, other.len() as u64)
 }
 
+/// Calls on sockets and files. Waiting and waking are left out: their number depends on timing.
+fn io_calls(trace: &str) -> u64 {
+    let is_io = |line: &&str| {
+        line.contains('(') && !line.contains("anon_inode:") && !line.contains("resumed>")
+    };
+    trace.lines().filter(is_io).count() as u64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,6 +206,8 @@ mod tests {
                      8 fsync(4</d/t-0>) = 0\n\
                      7 <... fdatasync resumed>) = 0\n";
         assert_eq!(syncs(trace), (2, 1));
+        let waking = "7 write(4<anon_inode:[eventfd]>, \"\", 8) = 8\n";
+        assert_eq!(io_calls(&format!("{trace}{waking}")), 3);
     }
 
     #[test]
@@ -190,6 +219,7 @@ mod tests {
                 windows: 100,
                 journal_syncs,
                 other_syncs: 9,
+                calls: 3000,
             };
             counted.judge(1, &mut outcome);
             outcome.is_met()

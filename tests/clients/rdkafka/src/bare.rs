@@ -1,13 +1,12 @@
 //! The floor of a produce in `quorum-fsync`: its receive, CRC, journal and segment I/O, no broker.
 //!
-//! The receiver takes 64 KiB pieces from one connection, computes their CRC-32C and writes each to
+//! The receiver takes requests of a fixed size from one connection, computes their CRC-32C and writes each to
 //! one of 16 segment files and to a recycled, zero-filled journal, both through the page cache.
 //! Each segment is synced after 8 MiB of its own. The journal is synced either
 //! - `window`: by a second thread, for whatever arrived while its previous sync ran, or
-//! - `fixed`: by the receiver itself after every 512 KiB.
+//! - `fixed`: by the receiver itself, whenever all requests that may be in flight have arrived.
 //!
-//! A piece is acknowledged with one byte when the journal holds it; at most eight pieces wait for
-//! that, as a node lets eight requests of a connection wait. Absent: records, offsets, indexes.
+//! A request is acknowledged with one byte when the journal holds it. Absent: records, offsets, indexes.
 
 use crate::args::Args;
 use std::fs::File;
@@ -18,23 +17,28 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
-const PIECE: usize = 64 * 1024;
 const SEGMENTS: usize = 16;
 const SEGMENT_SYNC: usize = 8 << 20;
 const JOURNAL: usize = 256 << 20;
-const FIXED_SYNC: usize = 512 * 1024;
-const WAITING_MAX: u64 = 8;
+
+/// The requests of the client that the program stands for.
+#[derive(Clone, Copy)]
+struct Shape {
+    request_bytes: usize,
+    in_flight: usize,
+}
 
 type Outcome = std::io::Result<()>;
 
 pub(crate) fn send(mut args: Args) -> Result<(), String> {
     let to: String = args.need("to")?;
     let bytes: u64 = args.need("bytes")?;
+    let size: usize = args.or("request-bytes", 65_536)?;
     args.end()?;
-    send_pieces(&to, bytes.div_ceil(PIECE as u64)).map_err(|e| e.to_string())
+    send_pieces(&to, bytes.div_ceil(size as u64), size).map_err(|e| e.to_string())
 }
 
-fn send_pieces(to: &str, pieces: u64) -> Outcome {
+fn send_pieces(to: &str, pieces: u64, size: usize) -> Outcome {
     let mut stream = TcpStream::connect(to)?;
     let mut answers = stream.try_clone()?;
     let reader = std::thread::spawn(move || -> std::io::Result<u64> {
@@ -47,7 +51,7 @@ fn send_pieces(to: &str, pieces: u64) -> Outcome {
             }
         }
     });
-    let piece = crate::load::filler(PIECE);
+    let piece = crate::load::filler(size);
     for _ in 0..pieces {
         stream.write_all(&piece)?;
     }
@@ -63,10 +67,14 @@ fn send_pieces(to: &str, pieces: u64) -> Outcome {
 pub(crate) fn receive(mut args: Args) -> Result<(), String> {
     let dir: PathBuf = args.need("dir")?;
     let sync: String = args.or("sync", "window".to_owned())?;
+    let shape = Shape {
+        request_bytes: args.or("request-bytes", 65_536)?,
+        in_flight: args.or("in-flight", 5)?,
+    };
     args.end()?;
     let result = match sync.as_str() {
-        "window" => receive_with(&dir, Window::start),
-        "fixed" => receive_with(&dir, Fixed::start),
+        "window" => receive_with(&dir, shape, Window::start),
+        "fixed" => receive_with(&dir, shape, Fixed::start),
         other => return Err(format!("--sync {other}: window or fixed")),
     };
     result.map_err(|e| format!("{}: {e}", dir.display()))
@@ -74,7 +82,7 @@ pub(crate) fn receive(mut args: Args) -> Result<(), String> {
 
 /// When the journal is synced and who does it.
 trait Durability: Sized {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream) -> std::io::Result<Self>;
+    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self>;
     /// A piece has been written to the journal; may wait.
     fn journaled(&mut self) -> Outcome;
     /// A segment holds 8 MiB that no sync covers.
@@ -85,7 +93,8 @@ trait Durability: Sized {
 
 fn receive_with<D: Durability>(
     dir: &Path,
-    start: fn(File, Vec<File>, TcpStream) -> std::io::Result<D>,
+    shape: Shape,
+    start: fn(File, Vec<File>, TcpStream, usize) -> std::io::Result<D>,
 ) -> Outcome {
     let mut journal = zero_filled(&dir.join("journal"))?;
     let mut segments = Vec::with_capacity(SEGMENTS);
@@ -97,24 +106,24 @@ fn receive_with<D: Durability>(
     let (mut stream, _) = listener.accept()?;
     stream.set_nodelay(true)?;
     let copies: std::io::Result<Vec<File>> = segments.iter().map(File::try_clone).collect();
-    let mut durability = start(journal.try_clone()?, copies?, stream.try_clone()?)?;
+    let mut durability = start(journal.try_clone()?, copies?, stream.try_clone()?, shape.in_flight)?;
     let (before, began) = (Cpu::now()?, Instant::now());
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; shape.request_bytes];
     // The sum is printed, or the compiler could leave the checksums out.
     let (mut pieces, mut checksum, mut in_journal) = (0_usize, 0_u64, 0);
     while next_piece(&mut stream, &mut piece)? {
         checksum += crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &piece);
         let segment = pieces % SEGMENTS;
         segments[segment].write_all(&piece)?;
-        if in_journal == JOURNAL {
+        if in_journal + piece.len() > JOURNAL {
             journal.rewind()?;
             in_journal = 0;
         }
         journal.write_all(&piece)?;
-        in_journal += PIECE;
+        in_journal += piece.len();
         pieces += 1;
         durability.journaled()?;
-        if (pieces.div_ceil(SEGMENTS) * PIECE).is_multiple_of(SEGMENT_SYNC) {
+        if (pieces.div_ceil(SEGMENTS) * piece.len()) % SEGMENT_SYNC < piece.len() {
             durability.segment_full(segment)?;
         }
     }
@@ -122,7 +131,7 @@ fn receive_with<D: Durability>(
     let seconds = began.elapsed().as_secs_f64();
     let cpu = Cpu::now()?.since(&before);
     stream.shutdown(Shutdown::Both)?;
-    let bytes = pieces * PIECE;
+    let bytes = pieces * piece.len();
     println!(
         r#"{{"bytes":{bytes},"seconds":{seconds:.4},"mb_per_s":{:.1},"syncs":{syncs},"cpu_seconds":{:.4},"user_seconds":{:.2},"kernel_seconds":{:.2},"cpu_per_gb":{:.4},"checksum":{checksum}}}"#,
         bytes as f64 / 1e6 / seconds,
@@ -159,11 +168,12 @@ fn zero_filled(path: &Path) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// The receiver syncs after every 512 KiB, and segments when they are full.
+/// The receiver syncs the journal when the client would have to wait, and segments when they are full.
 struct Fixed {
     journal: File,
     segments: Vec<File>,
     answers: TcpStream,
+    in_flight: usize,
     unsynced: usize,
     syncs: u64,
 }
@@ -172,26 +182,27 @@ impl Fixed {
     fn sync(&mut self) -> Outcome {
         self.journal.sync_data()?;
         self.syncs += 1;
-        let acknowledged = vec![1; self.unsynced / PIECE];
+        let acknowledged = vec![1; self.unsynced];
         self.unsynced = 0;
         self.answers.write_all(&acknowledged)
     }
 }
 
 impl Durability for Fixed {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream) -> std::io::Result<Self> {
+    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self> {
         Ok(Self {
             journal,
             segments,
             answers,
+            in_flight,
             unsynced: 0,
             syncs: 0,
         })
     }
 
     fn journaled(&mut self) -> Outcome {
-        self.unsynced += PIECE;
-        if self.unsynced < FIXED_SYNC {
+        self.unsynced += 1;
+        if self.unsynced < self.in_flight {
             return Ok(());
         }
         self.sync()
@@ -213,6 +224,7 @@ impl Durability for Fixed {
 struct Window {
     shared: Arc<Shared>,
     full: Sender<usize>,
+    in_flight: u64,
 }
 
 #[derive(Default)]
@@ -271,7 +283,7 @@ impl Shared {
 }
 
 impl Durability for Window {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream) -> std::io::Result<Self> {
+    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let (full, to_sync) = channel();
         // Both threads end with the process: nothing waits for a piece that does not come.
@@ -285,12 +297,12 @@ impl Durability for Window {
             let result = sync_segments(&segments, &to_sync);
             syncer.change(|progress| progress.failure = result.err());
         });
-        Ok(Self { shared, full })
+        Ok(Self { shared, full, in_flight: in_flight as u64 })
     }
 
     fn journaled(&mut self) -> Outcome {
         self.shared.change(|progress| progress.written += 1);
-        let room = |progress: &Progress| progress.written - progress.durable < WAITING_MAX;
+        let room = |progress: &Progress| progress.written - progress.durable < self.in_flight;
         self.shared.wait(room).map(drop)
     }
 

@@ -4,7 +4,9 @@
 //! can tell a lost, doubled or moved record.
 
 use crate::args::Args;
-use crate::client::{Deliveries, Fetches, Topic, assign_all, config, consumer_config, text};
+use crate::client::{
+    Deliveries, Fetches, PATIENCE, Topic, assign_all, config, consumer_config, text,
+};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -14,52 +16,115 @@ use std::time::{Duration, Instant};
 /// Between two records of a reader; a broker that says nothing for this long has failed.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// Records that all producers together keep queued.
+const QUEUED_MAX: u64 = 40_000;
+
+/// What one of several producers writes: every record whose number modulo `step` is `first`.
+struct Share<'a> {
+    topic: &'a Topic,
+    records: u64,
+    first: u64,
+    step: u64,
+    keys: u64,
+    size: usize,
+}
+
 pub(crate) fn produce(mut args: Args) -> Result<(), String> {
     let bootstrap: String = args.need("bootstrap")?;
     let topic = Topic::read(&mut args, 1)?;
     let records: u64 = args.need("records")?;
     let keys: u64 = args.or("keys", 0)?;
     let size: usize = args.or("size", 1024)?;
-    let batch: u32 = args.or("batch-bytes", 65_536)?;
-    let acks: String = args.or("acks", "all".to_owned())?;
-    let compression: String = args.or("compression", "none".to_owned())?;
+    let producers: u64 = args.or("producers", 1)?;
+    let settings = [
+        ("acks", args.or("acks", "all".to_owned())?),
+        (
+            "compression.type",
+            args.or("compression", "none".to_owned())?,
+        ),
+        ("batch.size", args.or("batch-bytes", "65536".to_owned())?),
+        ("linger.ms", args.or("linger-ms", "5".to_owned())?),
+        (
+            "enable.idempotence",
+            args.or("idempotent", "false".to_owned())?,
+        ),
+    ];
     args.end()?;
-    if size < 8 {
-        return Err("--size is at least 8".to_owned());
+    if size < 8 || !(1..=QUEUED_MAX).contains(&producers) {
+        return Err(format!(
+            "--size is at least 8, and --producers from 1 to {QUEUED_MAX}"
+        ));
     }
     topic.create(&bootstrap)?;
-    let producer: BaseProducer<Deliveries> = config(
-        &bootstrap,
-        &[
-            ("acks", &acks),
-            ("compression.type", &compression),
-            ("batch.size", &batch.to_string()),
-            ("batch.num.messages", "1000000"),
-            ("linger.ms", "5"),
-            ("queue.buffering.max.messages", "100000"),
-            ("message.timeout.ms", "120000"),
-        ],
-    )
-    .create_with_context(Deliveries::default())
-    .map_err(text)?;
-    let mut value = filler(size);
-    let began = Instant::now();
-    for number in 0..records {
-        value[..8].copy_from_slice(&number.to_be_bytes());
-        let partition = (number % topic.partitions as u64) as i32;
-        // A key comes again after all others have come.
-        let key = number.checked_rem(keys).map(u64::to_be_bytes);
-        let key = key.as_ref().map(|key| &key[..]);
-        send(&producer, &topic.name, partition, key, &value)?;
-        if number % 64 == 0 {
-            producer.poll(Duration::ZERO);
-        }
+    let mut config = config(&bootstrap, &[("message.timeout.ms", "120000")]);
+    let queued = (QUEUED_MAX / producers).to_string();
+    config.set("queue.buffering.max.messages", queued);
+    for (name, value) in settings {
+        config.set(name, value);
     }
-    producer.flush(Duration::from_secs(120)).map_err(text)?;
-    let seconds = began.elapsed().as_secs_f64();
-    producer.context().all(records)?;
-    report(records, records * size as u64, seconds, "");
+    let connect = |_| {
+        let producer: BaseProducer<Deliveries> = config
+            .create_with_context(Deliveries::default())
+            .map_err(text)?;
+        let client = producer.client();
+        client
+            .fetch_metadata(Some(&topic.name), PATIENCE)
+            .map_err(text)?;
+        Ok(producer)
+    };
+    let connected: Vec<_> = (0..producers).map(connect).collect::<Result<_, String>>()?;
+    // librdkafka requests its producer id from a timer, up to 500 ms after it has connected.
+    if config.get("enable.idempotence") == Some("true") {
+        std::thread::sleep(Duration::from_millis(600));
+    }
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        let start = |(first, producer)| {
+            let share = Share {
+                topic: &topic,
+                records,
+                first,
+                step: producers,
+                keys,
+                size,
+            };
+            scope.spawn(move || share.write(producer))
+        };
+        let threads: Vec<_> = (0..).zip(&connected).map(start).collect();
+        let mut ended = threads.into_iter().map(|thread| thread.join());
+        ended.try_for_each(|result| result.expect("a producer returns its errors"))
+    })?;
+    report(
+        records,
+        records * size as u64,
+        began.elapsed().as_secs_f64(),
+        "",
+    );
     Ok(())
+}
+
+impl Share<'_> {
+    fn write(&self, producer: &BaseProducer<Deliveries>) -> Result<(), String> {
+        let mut value = filler(self.size);
+        let mut sent = 0;
+        for number in (self.first..self.records).step_by(self.step as usize) {
+            value[..8].copy_from_slice(&number.to_be_bytes());
+            let partition = (number % self.topic.partitions as u64) as i32;
+            // A key comes again after all others have come.
+            let key = number.checked_rem(self.keys).map(u64::to_be_bytes);
+            let key = key.as_ref().map(|key| &key[..]);
+            send(producer, &self.topic.name, partition, key, &value)?;
+            sent += 1;
+            if sent % 16 == 0 {
+                producer.poll(Duration::ZERO);
+            }
+        }
+        // `flush` polls for 100 ms at a time, which would count as the broker's time.
+        while producer.in_flight_count() > 0 {
+            producer.poll(Duration::from_millis(3));
+        }
+        producer.context().all(sent)
+    }
 }
 
 /// Queues one record; while the queue is full it serves deliveries.
@@ -106,6 +171,8 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let settings = [
         ("statistics.interval.ms", "200"),
         ("enable.partition.eof", "true"),
+        // By default librdkafka stops fetching for a second whenever its queue is full.
+        ("fetch.queue.backoff.ms", "5"),
     ];
     let mut config = consumer_config(&bootstrap, &settings);
     if let Some(max) = fetch_max {

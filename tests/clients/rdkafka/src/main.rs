@@ -24,6 +24,7 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   roundtrip    --bootstrap H:P [--only PREFIX]...
   produce      --bootstrap H:P --topic T --records N [--partitions 1] [--size 1024]
                [--batch-bytes 65536] [--acks all] [--compression none] [--keys 0]
+               [--idempotent false] [--linger-ms 5] [--producers 1]
   consume      --bootstrap H:P --topic T --records N [--max-fetch-bytes N]
   latency      --bootstrap H:P --topic T [--rate-mb 5] [--size 1024] [--seconds 30]
                [--warmup-seconds 2] [--partitions 4] [--linger-ms 0] [--consume true]
@@ -36,8 +37,8 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   configure    --bootstrap H:P --topic T [--config KEY=VALUE]...
   delete       --bootstrap H:P --topic T
   version
-  bare-receive --dir D [--sync window|fixed]
-  bare-send    --to H:P --bytes N
+  bare-receive --dir D [--sync window|fixed] [--request-bytes 65536] [--in-flight 5]
+  bare-send    --to H:P --bytes N [--request-bytes 65536]
 `produce` and `latency` create the topic if it is not there, with [--replicas 1] and
 [--config KEY=VALUE]... A value begins with its number.";
 

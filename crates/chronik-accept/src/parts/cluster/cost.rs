@@ -18,7 +18,9 @@ use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
 /// Of Kafka's CPU.
-const SHARE_MAX: f64 = 0.5;
+const SHARE_MAX: f64 = 0.35;
+/// Of Kafka's throughput.
+const SPEED_MIN: f64 = 2.0;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cost(setup, size))
@@ -35,7 +37,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         Cluster::of(setup, System::Chronik, "cost")?,
         Cluster::of(setup, System::Kafka, "cost")?,
     ];
-    let (warmup, records, pairs) = size.pick((5_000_000, 1_000_000, 9), (20_000, 20_000, 1));
+    let (warmup, records, pairs) = size.pick((5_000_000, 1_000_000, 5), (20_000, 20_000, 1));
     for cluster in &mut clusters {
         cluster.start_all()?;
         cluster.whole().await?;
@@ -65,7 +67,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!(
             "CPU of three nodes per GB of produce with acks=all, median of {pairs} pairs after {warmup} records of warm-up each"
         ),
-        "at most 0.5 of Kafka's",
+        "at most 0.35 of Kafka's",
         format!(
             "{share:.2} [{:.2}, {:.2}]: {:.2} s, Kafka {:.2} s",
             shares[0],
@@ -76,13 +78,20 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         // Without warm-up and optimisation the figure says nothing.
         size == Size::Short || share <= SHARE_MAX,
     );
-    outcome.figure(
+    let speeds = ours
+        .iter()
+        .zip(&kafka)
+        .map(|(a, b)| a.mb_per_s / b.mb_per_s);
+    let speed = median(&mut speeds.collect::<Vec<_>>());
+    outcome.judge(
         "the same, MB/s",
+        "at least twice Kafka's",
         format!(
-            "{:.0}, Kafka {:.0}",
+            "{speed:.2} times: {:.0}, Kafka {:.0}",
             middle(&ours, |cost| cost.mb_per_s),
             middle(&kafka, |cost| cost.mb_per_s)
         ),
+        size == Size::Short || speed >= SPEED_MIN,
     );
     Ok(outcome)
 }
