@@ -108,6 +108,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
             Ok(missing)
         })
     }
+    /// Keeps the files of `dir` in `parent/name`, with `dir` a symbolic link to that. Without `parent`,
+    /// brings them back from a directory called `name`; other links stay. Blocks, and survives a crash
+    /// at any moment. Returns whether files were moved.
+    fn relocate_dir(&self, _dir: &Path, parent: Option<&Path>, _name: &str) -> io::Result<bool> {
+        parent.map_or(Ok(false), |_| Err(io::ErrorKind::Unsupported.into()))
+    }
     /// Takes the exclusive lock of a directory; `WouldBlock` when another process has it.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
     /// How full the filesystem is.

@@ -79,6 +79,8 @@ pub struct LogManagerOptions {
     pub journal_files_max: usize,
     /// The most payload bytes of one journal frame (a record larger than this has its own frame).
     pub journal_frame_bytes_max: usize,
+    /// Bytes of one log in one commit from which they bypass the journal; `None` journals everything.
+    pub bypass_bytes: Option<u64>,
     /// Journaled bytes after which a checkpoint begins.
     pub checkpoint_bytes: u64,
     /// Bytes waiting for the journal beyond which [`crate::LogManager::wait_for_journal_space`] waits.
@@ -113,6 +115,7 @@ impl Default for LogManagerOptions {
             journal_file_bytes: 128 << 20,
             journal_files_max: 4,
             journal_frame_bytes_max: 4 << 20,
+            bypass_bytes: Some(512 << 10),
             checkpoint_bytes: 64 << 20,
             pending_bytes_max: 64 << 20,
             idle_cover: Duration::from_millis(100),

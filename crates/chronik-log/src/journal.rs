@@ -12,9 +12,11 @@
 //! Keeps I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is
 //! corruption; anything else at the end is a torn tail). Every byte is drawn in `docs/format.md`.
 
+mod bypass;
 pub(crate) mod file;
 pub(crate) mod files;
 pub(crate) mod frame;
+pub(crate) mod packing;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod scan;

@@ -334,6 +334,12 @@ impl PartitionLog {
         self.shared.queue.wait_for_journal_space().await;
     }
 
+    /// Whether appends of any log of this node wait for their sync.
+    #[must_use]
+    pub fn is_journal_busy(&self) -> bool {
+        self.shared.queue.pending_bytes() > 0
+    }
+
     /// The settings in force.
     #[must_use]
     pub fn config(&self) -> LogConfig {

@@ -45,7 +45,7 @@ use crate::stats::LogStats;
 pub(crate) use bandwidth::Bandwidth;
 pub(crate) use cleaner::Pace;
 pub(crate) use descriptors::Descriptors;
-pub(crate) use housekeeper::checkpoint_requested;
+pub(crate) use housekeeper::{checkpoint_logs, checkpoint_requested};
 pub(crate) use integrity::Integrity;
 pub use integrity::IntegrityStats;
 

@@ -4,7 +4,7 @@
 //! Locks here are leaves: nothing is called while one is held.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -63,7 +63,7 @@ pub(crate) struct Shared {
     /// Directories about to be renamed: by how many deletions, and the log that waits.
     renaming: Mutex<BTreeMap<String, Renaming>>,
     /// Held during a checkpoint: one at a time.
-    pub(crate) checkpointing: tokio::sync::Mutex<()>,
+    pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Logs that wait in [`PartitionLog::flush_to_disk`].
     pub(crate) flush_requests: Mutex<Vec<Arc<PartitionLog>>>,
     since_checkpoint: AtomicU64,
@@ -102,7 +102,7 @@ impl Shared {
             gone: Mutex::default(),
             deletions: Mutex::default(),
             renaming: Mutex::default(),
-            checkpointing: tokio::sync::Mutex::default(),
+            checkpointing: Arc::default(),
             flush_requests: Mutex::default(),
             since_checkpoint: AtomicU64::new(0),
             taken: AtomicU64::new(0),
@@ -337,11 +337,11 @@ impl Shared {
         before + bytes >= self.options.checkpoint_bytes
     }
 
-    /// Whether `bytes` can be taken without going far into the reserve. A filesystem that does not
+    /// Whether `bytes` can be taken in `dir` without going far into the reserve. A filesystem that does not
     /// report its size is tried.
-    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64) -> bool {
         let needed = bytes.saturating_add(self.options.cleaner_free_bytes_min);
-        let space = self.env.disk.space(&self.layout.root);
+        let space = self.env.disk.space(dir);
         !space.is_ok_and(|space| space.total > 0 && space.available < needed)
     }
 

@@ -19,7 +19,10 @@ pub(crate) struct Counters {
     sync_micros: AtomicU64,
     /// When the commit under way began, in nanoseconds; 0 if there is none.
     commit_began: AtomicU64,
+    /// The same for the sync of segments that large appends wait for.
+    bypass_began: AtomicU64,
     sync_buckets: [AtomicU64; SYNC_MICROS_BOUNDS.len() + 1],
+    pub(crate) bypassed_bytes: AtomicU64,
     pub(crate) journal_waits: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
     pub(crate) checkpoint_syncs: AtomicU64,
@@ -40,6 +43,8 @@ pub struct LogStats {
     pub records: u64,
     /// Bytes written to the journal.
     pub journal_bytes: u64,
+    /// Bytes of large appends that were synced in their segments instead.
+    pub bypassed_bytes: u64,
     /// Microseconds spent in commits.
     pub sync_micros: u64,
     /// Commits per bucket of [`SYNC_MICROS_BOUNDS`], and a last one for the rest.
@@ -90,10 +95,17 @@ impl Counters {
         self.commit_began.store(began, Ordering::Relaxed);
     }
 
-    /// When the commit under way began.
+    /// A sync of segments for large appends begins at this time, or has ended.
+    pub(crate) fn set_bypass_began(&self, now: Option<Instant>) {
+        let began = now.map_or(0, |now| now.as_nanos().max(1));
+        self.bypass_began.store(began, Ordering::Relaxed);
+    }
+
+    /// When the oldest commit under way began, in the journal or in segments.
     pub(crate) fn window_began(&self) -> Option<Instant> {
-        let began = self.commit_began.load(Ordering::Relaxed);
-        (began > 0).then(|| Instant::from_nanos(began))
+        let both = [&self.commit_began, &self.bypass_began].map(|at| at.load(Ordering::Relaxed));
+        let oldest = both.into_iter().filter(|began| *began > 0).min();
+        oldest.map(Instant::from_nanos)
     }
 
     pub(crate) fn window(&self, bytes: u64, records: u64, took: Duration) {
@@ -113,6 +125,7 @@ impl Counters {
             windows: get(&self.windows),
             records: get(&self.records),
             journal_bytes: get(&self.journal_bytes),
+            bypassed_bytes: get(&self.bypassed_bytes),
             sync_micros: get(&self.sync_micros),
             sync_buckets: self.sync_buckets.iter().map(get).collect(),
             journal_waits: get(&self.journal_waits),

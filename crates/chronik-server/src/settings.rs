@@ -738,9 +738,21 @@ const GENERAL: &[Setting] = &[
     ),
     plain(
         "chronik.produce.pipeline.max",
-        "8",
+        "256",
         Kind::Int(1, 1000),
-        "Maximum number of in-flight produce requests per connection.",
+        "Maximum number of in-flight produce requests per connection. They are also limited to 8 MiB together, or less with a small memory budget.",
+    ),
+    plain(
+        "chronik.journal.dir",
+        "",
+        Kind::Path,
+        "Existing directory for the journal, on a device of its own; the journal is moved at the next start when this changes. Default: the data directory.",
+    ),
+    plain(
+        "chronik.journal.bypass.bytes",
+        "524288",
+        Kind::Int(0, i64::MAX),
+        "Bytes for one partition in one group commit from which they are synced in their segment instead of being written to the journal too; 0 journals everything.",
     ),
     plain(
         "chronik.old.reads.bytes.per.second",

@@ -21,6 +21,7 @@ pub(crate) struct Settings {
     pub(crate) batch_bytes_max: Option<u64>,
     journal_file_bytes: Option<u64>,
     journal_files_max: Option<u64>,
+    journal_bypass_bytes: Option<u64>,
     pub(crate) disk_bytes: Option<u64>,
     /// The process's limit of file descriptors.
     pub(crate) open_files_max: usize,
@@ -41,6 +42,7 @@ impl Settings {
         // Small, so that files fill, roll and are checkpointed within seconds.
         journal_file_bytes: Some(MIB),
         journal_files_max: None,
+        journal_bypass_bytes: None,
         disk_bytes: None,
         open_files_max: 8192,
         memory_budget_bytes: 64 * MIB,
@@ -78,6 +80,7 @@ impl Settings {
             fetch_sessions_max: sometimes(&rng, 4, &[0, 1]),
             // 4, 16 and 32 Mbit/s.
             link_bytes_per_second: sometimes(&rng, 5, &[500_000, 2_000_000, 4_000_000]),
+            journal_bypass_bytes: sometimes(&rng, 3, &[1, 4 * KIB]),
         }
     }
 
@@ -93,6 +96,7 @@ impl Settings {
             ("chronik.journal.file.bytes", self.journal_file_bytes),
             ("chronik.checkpoint.max.bytes", self.journal_file_bytes),
             ("chronik.journal.files.max", self.journal_files_max),
+            ("chronik.journal.bypass.bytes", self.journal_bypass_bytes),
             (
                 "chronik.memory.budget.bytes",
                 Some(self.memory_budget_bytes),
@@ -151,6 +155,7 @@ mod tests {
         for limit in [
             "max.message.bytes=5242880 ",
             "chronik.journal.files.max=2 ",
+            "chronik.journal.bypass.bytes=1 ",
             "disk_bytes=67108864 ",
             "open_files=24 ",
             "chronik.memory.budget.bytes=4194304 ",

@@ -26,6 +26,7 @@ use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 
 #[cfg(target_os = "linux")]
 mod page_cache;
+mod relocate;
 
 /// The name of the file in a directory that carries the directory's lock.
 const LOCK_FILE: &str = ".lock";
@@ -147,6 +148,10 @@ impl Disk for RealDisk {
     fn sync_dirs(&self, dirs: Vec<PathBuf>) -> IoFuture<Vec<PathBuf>> {
         self.pool
             .run(Urgency::Background, move || sync_directories(dirs))
+    }
+
+    fn relocate_dir(&self, dir: &Path, parent: Option<&Path>, name: &str) -> io::Result<bool> {
+        relocate::relocate(self, dir, parent, name)
     }
 
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {

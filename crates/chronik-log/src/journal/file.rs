@@ -10,6 +10,7 @@
 //! "first live sequence" are dead. The frames of a file begin with the state of every partition,
 //! so the files before it are needed only for operations that are not covered yet.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -100,25 +101,44 @@ impl JournalFile {
         slot: u32,
         bytes: u64,
     ) -> Result<Self, FileError> {
+        let made = Self::allocate(disk, dir, slot, bytes)?;
+        made.fill(disk, 0..made.bytes)?;
+        Ok(made)
+    }
+
+    /// The first half of [`Self::prepare`]: the file has its blocks, and none is written yet.
+    pub(crate) fn allocate(
+        disk: &dyn Disk,
+        dir: &Path,
+        slot: u32,
+        bytes: u64,
+    ) -> Result<Self, FileError> {
         let bytes = bytes.next_multiple_of(FRAME_ALIGN).max(8 * FRAME_ALIGN);
         let path = dir.join(format!("{slot:08}{SUFFIX}"));
         let file = disk
             .open(&path, OpenMode::CreateNew)
             .map_err(|e| FileError::new("create", &path, e))?;
-        if let Err(error) = file
-            .allocate(bytes)
-            .and_then(|()| write_zeros(&*file, bytes))
-        {
-            // Without its header it counts for nothing; if it cannot go now, the next start sees it.
-            let _ = disk.remove_file(&path);
-            return Err(FileError::new("write", &path, error));
-        }
-        Ok(Self {
+        let made = Self {
             slot,
             path,
             file,
             bytes,
-        })
+        };
+        made.file
+            .allocate(bytes)
+            .map_err(|error| made.give_up(disk, error))?;
+        Ok(made)
+    }
+
+    /// The second half: writes zeros to a range. After an error the file is gone.
+    pub(crate) fn fill(&self, disk: &dyn Disk, range: Range<u64>) -> Result<(), FileError> {
+        write_zeros(&*self.file, range).map_err(|error| self.give_up(disk, error))
+    }
+
+    fn give_up(&self, disk: &dyn Disk, error: std::io::Error) -> FileError {
+        // Without its header it counts for nothing; if it cannot go now, the next start sees it.
+        let _ = disk.remove_file(&self.path);
+        FileError::new("write", &self.path, error)
     }
 
     /// Opens every journal file of a directory, by slot.
@@ -145,7 +165,7 @@ impl JournalFile {
     /// Overwrites the whole file with zeros, so that it can take a sequence that an interrupted
     /// recovery or file switch may have used in it before. Durable once the file is synced.
     pub(crate) fn clear(&self) -> Result<(), FileError> {
-        write_zeros(&*self.file, self.bytes).map_err(|e| FileError::new("write", &self.path, e))
+        write_zeros(&*self.file, 0..self.bytes).map_err(|e| FileError::new("write", &self.path, e))
     }
 
     /// Cuts an unused file to at most `bytes`.
@@ -174,11 +194,11 @@ impl JournalFile {
     }
 }
 
-fn write_zeros(file: &dyn File, bytes: u64) -> std::io::Result<()> {
+fn write_zeros(file: &dyn File, range: Range<u64>) -> std::io::Result<()> {
     static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
-    let mut at = 0;
-    while at < bytes {
-        let step = (bytes - at).min(ZEROS.len() as u64);
+    let mut at = range.start;
+    while at < range.end {
+        let step = (range.end - at).min(ZEROS.len() as u64);
         file.write_at(&[Bytes::from_static(&ZEROS[..step as usize])], at)?;
         at += step;
     }

@@ -17,6 +17,8 @@ use crate::error::FileError;
 use crate::shared::Shared;
 
 const FILES_MIN: usize = 3;
+/// A new file is zeroed and synced in steps: commits would wait behind one sync of all of it.
+const FILL_STEP_BYTES: u64 = 2 << 20;
 
 /// The journal's files. The lock is a leaf.
 #[derive(Debug, Default)]
@@ -177,7 +179,11 @@ impl Files {
             let missing = self.inner.lock().missing(&shared.options);
             let bytes = match missing {
                 Some(Missing::Small(bytes)) => bytes,
-                Some(Missing::FullSize(bytes)) if shared.has_space_for(bytes) => bytes,
+                Some(Missing::FullSize(bytes))
+                    if shared.has_space_for(&shared.layout.journal(), bytes) =>
+                {
+                    bytes
+                }
                 Some(Missing::FullSize(_)) | None => return Ok(()),
             };
             let file = self.prepare(shared, bytes).await?;
@@ -196,13 +202,16 @@ impl Files {
         let dir = shared.layout.journal();
         let prepared = {
             let (disk, dir) = (Arc::clone(&disk), dir.clone());
-            chronik_io::task::blocking(move || JournalFile::prepare(&*disk, &dir, slot, bytes))
+            chronik_io::task::blocking(move || JournalFile::allocate(&*disk, &dir, slot, bytes))
         };
         let made = prepared.await?;
-        made.file
-            .sync()
-            .await
-            .map_err(|e| FileError::new("sync", &made.path, e))?;
+        for at in (0..made.bytes).step_by(FILL_STEP_BYTES as usize) {
+            let (disk, file) = (Arc::clone(&disk), made.clone());
+            let range = at..made.bytes.min(at + FILL_STEP_BYTES);
+            chronik_io::task::blocking(move || file.fill(&*disk, range)).await?;
+            let synced = made.file.sync().await;
+            synced.map_err(|e| FileError::new("sync", &made.path, e))?;
+        }
         disk.sync_dir(&dir)
             .await
             .map_err(|e| FileError::new("sync", &dir, e))?;

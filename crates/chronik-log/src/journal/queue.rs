@@ -28,7 +28,7 @@ pub(crate) struct Entry {
 
 /// What the writer finds.
 pub(crate) enum Next {
-    /// At least one entry.
+    /// The entries; none after [`Queue::wake_writer`].
     Window(Vec<Entry>),
     /// A checkpoint begins: whoever asked waits for the next file, or for the sender to go.
     Switch(Vec<oneshot::Sender<()>>),
@@ -46,6 +46,8 @@ struct Inner {
     bytes: u64,
     /// The writer has no file to go on in.
     pressed: bool,
+    /// The writer has work that is not in the queue.
+    is_woken: bool,
     closed: bool,
 }
 
@@ -102,7 +104,7 @@ impl Queue {
                 if !inner.next_file.is_empty() {
                     return Next::Switch(std::mem::take(&mut inner.next_file));
                 }
-                if !inner.entries.is_empty() {
+                if std::mem::take(&mut inner.is_woken) || !inner.entries.is_empty() {
                     return Next::Window(std::mem::take(&mut inner.entries));
                 }
                 if inner.closed {
@@ -121,6 +123,12 @@ impl Queue {
                 }
             }
         }
+    }
+
+    /// Makes [`Self::next`] return a window, even an empty one.
+    pub(crate) fn wake_writer(&self) {
+        self.lock().is_woken = true;
+        self.work.notify_one();
     }
 
     /// Drops what is here and refuses more: the writer is gone.

@@ -11,19 +11,21 @@
 //! only in `apply`, after their record is durable. A failed write or sync ends the process.
 //! The last part of the last free file is kept for checkpoint records, because only they can
 //! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
-//! covers it, so a batch of any size needs no space but its own.
+//! covers it, so a batch of any size needs no space but its own. Large appends take that path on
+//! purpose (`bypass`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Offset, TopicName};
 
-use super::file::{FRAMES_AT, FileHeader, JournalFile};
-use super::frame::{self, FRAME_ALIGN, frame_bytes};
+use super::bypass::{Bypass, bytes_of};
+use super::file::{FRAMES_AT, FileHeader};
+use super::frame::{FRAME_ALIGN, frame_bytes};
+use super::packing::{Fit, Frames, Position};
 use super::queue::{Entry, Next};
 use super::record::{LogId, Record};
 use crate::error::FileError;
@@ -33,16 +35,8 @@ use crate::shared::Shared;
 /// How often a blocked writer tries again by itself: disk space may return without an event.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Where the writer stands in the journal.
-#[derive(Debug)]
-pub(crate) struct Position {
-    pub(crate) file: JournalFile,
-    pub(crate) file_sequence: u64,
-    /// Where the next frame goes.
-    pub(crate) at: u64,
-    /// The next frame's sequence.
-    pub(crate) frame_sequence: u64,
-}
+/// A commit takes no further entry beyond this, so that the first ones do not wait for a long backlog.
+const COMMIT_BYTES: usize = 8 << 20;
 
 /// The journal's owner.
 #[derive(Debug)]
@@ -59,6 +53,7 @@ pub(crate) struct Writer {
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
+    bypass: Bypass,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
 }
@@ -92,6 +87,7 @@ impl Writer {
             logs,
             deleting,
             held: VecDeque::new(),
+            bypass: Bypass::default(),
         }
     }
 
@@ -108,7 +104,10 @@ impl Writer {
             let idle = self.cover_owed.then_some(self.shared.options.idle_cover);
             match self.shared.queue.next(idle).await {
                 Next::Window(entries) => {
-                    self.held.extend(entries);
+                    self.bypass.route(entries, &mut self.held);
+                    let logs = &self.logs;
+                    self.bypass
+                        .plan(&self.shared, &mut self.held, |log| is_known(logs, log));
                     self.write_held().await?;
                 }
                 Next::Switch(asked) => {
@@ -122,6 +121,8 @@ impl Writer {
                 }
                 Next::Idle => self.cover().await?,
                 Next::Closed => {
+                    self.bypass.release_all(&mut self.held);
+                    self.write_held().await?;
                     if self.cover_owed {
                         self.cover().await?;
                     }
@@ -202,7 +203,7 @@ impl Writer {
             () = shared.queue.wait_for_work() => true,
             () = tokio::time::sleep(RETRY) => false,
         };
-        self.held.extend(shared.queue.take());
+        self.bypass.route(shared.queue.take(), &mut self.held);
         has_changed
     }
 
@@ -223,7 +224,7 @@ impl Writer {
     /// Drops the operations of a log that is out of use, none of which was acknowledged. All of them
     /// go, because a gap in their numbers would be taken for corruption.
     fn discard_operations(&mut self, log: &Arc<PartitionLog>) {
-        self.held.extend(self.shared.queue.take());
+        self.bypass.route(self.shared.queue.take(), &mut self.held);
         let mut bytes = 0;
         self.held.retain(|entry| {
             let is_discarded = entry.operation > 0 && Arc::ptr_eq(&entry.log, log);
@@ -244,6 +245,12 @@ impl Writer {
             .next_multiple_of(FRAME_ALIGN)
     }
 
+    /// What is left of the current file, without `reserve` bytes at its end.
+    fn fit_below(&self, reserve: u64) -> Fit {
+        let limit = self.position.file.bytes.saturating_sub(reserve);
+        Fit::new(self.position.at, limit, self.frame_max())
+    }
+
     /// Takes from the front what still fits into the current file.
     fn choose(&mut self) -> Vec<Entry> {
         // One block stays for the frame that covers the last window.
@@ -252,18 +259,20 @@ impl Writer {
         } else {
             self.reserve(self.position.file.bytes)
         };
-        let mut fit = Fit::new(self, self.position.file.bytes.saturating_sub(reserve));
-        let count = self
-            .held
-            .iter()
-            .take_while(|entry| fit.add(&entry.record))
-            .count();
+        let mut fit = self.fit_below(reserve);
+        let mut bytes = 0;
+        let has_room = |entry: &&Entry| {
+            let is_open = bytes < COMMIT_BYTES;
+            bytes += entry.record.encoded_bytes_max();
+            is_open && fit.add(&entry.record)
+        };
+        let count = self.held.iter().take_while(has_room).count();
         self.held.drain(..count).collect()
     }
 
     /// Takes checkpoint records of known partitions from wherever they are.
     fn choose_states(&mut self) -> Vec<Entry> {
-        let mut fit = Fit::new(self, self.position.file.bytes.saturating_sub(FRAME_ALIGN));
+        let mut fit = self.fit_below(FRAME_ALIGN);
         let (mut chosen, mut rest) = (Vec::new(), VecDeque::new());
         for entry in std::mem::take(&mut self.held) {
             if self.is_known_state(&entry) && fit.add(&entry.record) {
@@ -278,9 +287,7 @@ impl Writer {
 
     /// Whether an entry is the checkpoint record of a partition whose creation is in the journal.
     fn is_known_state(&self, entry: &Entry) -> bool {
-        let is_this_log = |log| Arc::ptr_eq(log, &entry.log);
-        matches!(entry.record, Record::State(_))
-            && self.logs.get(&entry.log.id()).is_some_and(is_this_log)
+        matches!(entry.record, Record::State(_)) && is_known(&self.logs, &entry.log)
     }
 
     /// Writes and syncs entries that fit, then lets their consequences happen.
@@ -291,13 +298,19 @@ impl Writer {
             frames.add(entry.log.id(), entry.operation, &entry.record);
         }
         self.write(frames, 0).await?;
-        self.complete(entries)
+        self.complete(entries)?;
+        let bypassed = self.bypass.take_durable();
+        if bypassed.is_empty() {
+            return Ok(());
+        }
+        let counter = &self.shared.stats.bypassed_bytes;
+        counter.fetch_add(bytes_of(&bypassed), Ordering::Relaxed);
+        self.complete(bypassed)
     }
 
     /// Applies entries that are durable, and takes them off the queue's count.
     fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
-        let bytes = entries.iter().map(|entry| entry.record.encoded_bytes_max());
-        let bytes = bytes.sum::<usize>() as u64;
+        let bytes = bytes_of(&entries);
         let catalog_before = self.catalog_bytes;
         self.apply(entries)?;
         self.release(bytes);
@@ -313,7 +326,8 @@ impl Writer {
     }
 
     fn release(&self, bytes: u64) {
-        let durable = self.held.front().map(|entry| entry.index);
+        let held = self.held.iter().map(|entry| entry.index);
+        let durable = held.chain(self.bypass.oldest()).min();
         self.shared
             .queue
             .written(durable.unwrap_or_else(|| self.shared.last_taken()), bytes);
@@ -429,6 +443,7 @@ impl Writer {
     /// Commits frames at the current position, with `before` bytes in front of it.
     async fn write(&mut self, mut frames: Frames, before: u64) -> Result<(), FileError> {
         frames.close_frame(false);
+        let next_sequence = frames.next_sequence();
         let started = self.shared.env.clock.now();
         self.shared.stats.begin_window(started);
         let bytes = frames.bytes;
@@ -443,8 +458,8 @@ impl Writer {
             .await
             .map_err(|e| FileError::new("write and sync", &file.path, e))?;
         self.position.at += bytes;
-        self.position.frame_sequence = frames.next_sequence;
-        self.durable_frames = frames.next_sequence;
+        self.position.frame_sequence = next_sequence;
+        self.durable_frames = next_sequence;
         self.cover_owed = true;
         let took = self.shared.env.clock.now().since(started);
         self.shared.stats.window(bytes, frames.records, took);
@@ -475,6 +490,12 @@ impl Writer {
     }
 }
 
+/// Whether the creation of this very log is in the journal.
+fn is_known(logs: &BTreeMap<LogId, Arc<PartitionLog>>, log: &Arc<PartitionLog>) -> bool {
+    logs.get(&log.id())
+        .is_some_and(|known| Arc::ptr_eq(known, log))
+}
+
 fn state_bytes(log: &PartitionLog) -> usize {
     log.state_record().encoded_bytes_max()
 }
@@ -483,106 +504,5 @@ fn state_bytes(log: &PartitionLog) -> usize {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.queue.abandon();
-    }
-}
-
-/// Frames being put together for one commit.
-pub(crate) struct Frames {
-    file_sequence: u64,
-    next_sequence: u64,
-    durable_upto: u64,
-    frame_max: usize,
-    payload: Vec<Bytes>,
-    payload_bytes: usize,
-    pub(crate) out: Vec<Bytes>,
-    /// Bytes of the closed frames.
-    pub(crate) bytes: u64,
-    records: u64,
-}
-
-impl Frames {
-    pub(crate) fn new(position: &Position, durable_upto: u64, frame_max: usize) -> Self {
-        Self {
-            file_sequence: position.file_sequence,
-            next_sequence: position.frame_sequence,
-            durable_upto,
-            frame_max,
-            payload: Vec::new(),
-            payload_bytes: 0,
-            out: Vec::new(),
-            bytes: 0,
-            records: 0,
-        }
-    }
-
-    pub(crate) fn next_sequence(&self) -> u64 {
-        self.next_sequence
-    }
-
-    pub(crate) fn add(&mut self, id: LogId, operation: u64, record: &Record) {
-        let bytes = record.encoded_bytes_max();
-        if self.payload_bytes > 0 && self.payload_bytes + bytes > self.frame_max {
-            self.close_frame(false);
-        }
-        record.encode(id, operation, &mut self.payload);
-        // The bound, not the bytes: it must agree with what `Fit` counted.
-        self.payload_bytes += bytes;
-        self.records += 1;
-    }
-
-    fn prepend(&mut self, block: Bytes) {
-        self.out.insert(0, block);
-    }
-
-    /// Ends the frame under way; without records only if an empty one is wanted.
-    pub(crate) fn close_frame(&mut self, even_empty: bool) {
-        if self.payload.is_empty() && !even_empty {
-            return;
-        }
-        let payload = std::mem::take(&mut self.payload);
-        self.payload_bytes = 0;
-        self.bytes += frame::encode(
-            self.file_sequence,
-            self.next_sequence,
-            self.durable_upto,
-            payload,
-            &mut self.out,
-        );
-        self.next_sequence += 1;
-    }
-}
-
-/// Whether records still fit below a limit, packed as [`Frames`] packs them.
-struct Fit {
-    at: u64,
-    limit: u64,
-    frame_max: usize,
-    payload_bytes: usize,
-}
-
-impl Fit {
-    fn new(writer: &Writer, limit: u64) -> Self {
-        Self {
-            at: writer.position.at,
-            limit,
-            frame_max: writer.frame_max(),
-            payload_bytes: 0,
-        }
-    }
-
-    fn add(&mut self, record: &Record) -> bool {
-        let bytes = record.encoded_bytes_max();
-        let (mut at, mut payload) = (self.at, self.payload_bytes);
-        if payload > 0 && payload + bytes > self.frame_max {
-            at += frame_bytes(payload);
-            payload = 0;
-        }
-        payload += bytes;
-        if at + frame_bytes(payload) > self.limit {
-            return false;
-        }
-        self.at = at;
-        self.payload_bytes = payload;
-        true
     }
 }

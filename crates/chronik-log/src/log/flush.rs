@@ -25,9 +25,10 @@ impl PartitionLog {
         let shared = Arc::clone(&self.shared);
         // A task of its own: taken files must be synced even if the caller goes away.
         spawn_owner(&self.shared.env.exit, "log flush", async move {
-            let _ = sender.send(checkpoint_requested(&shared).await);
+            checkpoint_requested(&shared).await;
+            let _ = sender.send(());
         });
-        done.await.map_err(|_| LogError::Closed)??;
+        done.await.map_err(|_| LogError::Closed)?;
         if self.is_out_of_use() {
             return Err(LogError::NotFound);
         }

@@ -135,14 +135,7 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
     if BrokenVariant::JournalRecycledEarly.is_active() {
         shared.files.recycle(shared, needed_from).await?;
     }
-    let mut waits = Vec::new();
-    for logs in in_parts(shared, &shared.dirty()) {
-        waits.extend(checkpoint_some(shared, logs, everything).await?);
-    }
-    for wait in waits {
-        // A dropped sender means that the journal has ended, and with it the process.
-        let _ = wait.await;
-    }
+    checkpoint_logs(shared, &shared.dirty(), everything).await;
     for log in shared.dirty() {
         if let Some(oldest) = log.settle() {
             needed_from = needed_from.min(oldest);
@@ -159,21 +152,29 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
 }
 
 /// Syncs the logs that have requested it, and waits until the journal says so.
-pub(crate) async fn checkpoint_requested(shared: &Arc<Shared>) -> Result<(), FileError> {
+pub(crate) async fn checkpoint_requested(shared: &Arc<Shared>) {
     let _alone = shared.checkpointing.lock().await;
     let mut requested = std::mem::take(&mut *shared.flush_requests.lock());
     // A second checkpoint of a log in the same part would rename its epoch file twice.
     requested.sort_by_key(|log| log.id());
     requested.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    checkpoint_logs(shared, &requested, true).await;
+}
+
+/// Syncs logs and waits until the journal says so. The caller holds `Shared::checkpointing`.
+pub(crate) async fn checkpoint_logs(
+    shared: &Arc<Shared>,
+    logs: &[Arc<PartitionLog>],
+    everything: bool,
+) {
     let mut waits = Vec::new();
-    for logs in in_parts(shared, &requested) {
-        waits.extend(checkpoint_some(shared, logs, true).await?);
+    for logs in in_parts(shared, logs) {
+        waits.extend(checkpoint_some(shared, logs, everything).await);
     }
     for wait in waits {
         // A dropped sender means that the journal has ended, and with it the process.
         let _ = wait.await;
     }
-    Ok(())
 }
 
 /// Syncs some logs; what is to be waited for until the journal says so.
@@ -181,7 +182,7 @@ async fn checkpoint_some(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
     everything: bool,
-) -> Result<Vec<oneshot::Receiver<()>>, FileError> {
+) -> Vec<oneshot::Receiver<()>> {
     let mut works = Vec::with_capacity(logs.len());
     let mut put_off = None;
     for log in logs {
@@ -225,5 +226,5 @@ async fn checkpoint_some(
             log.close_clean_files();
         }
     }
-    Ok(waits)
+    waits
 }

@@ -21,9 +21,9 @@ use crate::error::{FileError, OpenError, unless_out_of_space};
 use crate::journal::file::{FRAMES_AT, FileHeader, JournalFile};
 use crate::journal::files::spare_bytes;
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
+use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
-use crate::journal::writer::{Frames, Position};
 use crate::log::{
     Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, dir_name_of, finish_swaps,
     is_partition_dir,
@@ -173,7 +173,8 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         .collect();
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
-    let file = match shared.has_space_for(2 * bytes) {
+    let has_space = |dir| shared.has_space_for(dir, 2 * bytes);
+    let file = match has_space(&dir) && has_space(&shared.layout.root) {
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,
     };

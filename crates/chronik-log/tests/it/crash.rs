@@ -422,10 +422,16 @@ fn describe(moment: &Moment) -> String {
 async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let world = SimWorld::new();
     let rng = Rng::seeded(seed);
+    // In two runs of three, all appends or the larger ones bypass the journal.
+    let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
+    let options = || LogManagerOptions {
+        bypass_bytes,
+        ..tiny()
+    };
     let mut model = Model::default();
     let mut lives = BTreeMap::new();
     for (ops, crash_at, crash_recovery_at) in rounds {
-        let (manager, report) = world.open_with(tiny()).await;
+        let (manager, report) = world.open_with(options()).await;
         assert_eq!(report.offline, []);
         assert_eq!(report.hole, None);
         let disk = world.disk.clone();
@@ -455,7 +461,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         world.disk.crash_after_ops(crash_recovery_at);
         let env = world.env();
         tokio::select! {
-            opened = LogManager::open(&env, Path::new(DIR), tiny()) => {
+            opened = LogManager::open(&env, Path::new(DIR), options()) => {
                 if let Ok((_, report)) = opened {
                     assert_eq!(report.offline, []);
                 }
@@ -464,7 +470,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         }
         world.disk.crash(&rng);
     }
-    let (manager, report) = world.open_with(tiny()).await;
+    let (manager, report) = world.open_with(options()).await;
     assert_eq!(report.offline, []);
     let disk = world.disk.clone();
     let mut node = Node {

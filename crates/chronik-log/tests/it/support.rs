@@ -22,6 +22,8 @@ pub(crate) fn options() -> LogManagerOptions {
         journal_file_bytes: 256 << 10,
         journal_files_max: 3,
         journal_frame_bytes_max: 16 << 10,
+        // Large appends are to reach the journal; the tests of the bypass turn it on.
+        bypass_bytes: None,
         checkpoint_bytes: 1 << 40,
         idle_cover: Duration::from_millis(100),
         ..LogManagerOptions::default()

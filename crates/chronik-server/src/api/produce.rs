@@ -22,7 +22,7 @@ use chronik_protocol::generated::produce_response::{
     ProduceResponse, TopicProduceResponse,
 };
 use chronik_replication::Acks;
-use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
+use chronik_types::{ErrorCode, Instant, NodeId, PartitionId, TopicId};
 
 use super::access::TopicKey;
 use super::{Access, Completed, Context, Handled, Handler, message};
@@ -52,6 +52,8 @@ impl Handler for Produce {
             }
         }
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        // From now, not from when the responses in front of this one have been sent.
+        let deadline = context.node.env.clock.now() + timeout;
         let mut writer = Writer {
             context: &context,
             allowance: Allowance::new(context.node.env.clock.now()),
@@ -76,7 +78,7 @@ impl Handler for Produce {
             mut hints, waiting, ..
         } = writer;
         Handled::Later(Box::pin(async move {
-            wait(&context, &mut response, waiting, timeout, &mut hints).await;
+            wait(&context, &mut response, waiting, deadline, &mut hints).await;
             if !hints.is_empty() {
                 response.node_endpoints = endpoints(&context, &hints);
             }
@@ -102,14 +104,14 @@ async fn wait(
     context: &Context,
     response: &mut ProduceResponse,
     waiting: Vec<Waiting>,
-    timeout: Duration,
+    deadline: Instant,
     hints: &mut BTreeSet<NodeId>,
 ) {
     if waiting.is_empty() {
         return;
     }
     let clock = &context.node.env.clock;
-    let expired = clock.sleep_until(clock.now() + timeout);
+    let expired = clock.sleep_until(deadline);
     tokio::pin!(expired);
     let mut is_expired = false;
     for Waiting {

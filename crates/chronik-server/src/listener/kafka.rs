@@ -10,16 +10,14 @@
 //! Absent: the meaning of requests.
 
 mod login;
+mod pipeline;
 mod tls;
 
-use std::collections::VecDeque;
 use std::fmt;
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::task::Poll;
 use std::time::Duration;
 
 use chronik_io::net::{TcpListener, TcpStream};
@@ -28,7 +26,8 @@ use chronik_io::{WaitCause, task};
 use chronik_types::Principal;
 
 use self::login::{Gate, Session};
-use crate::api::{self, Answer, ConnectionInfo, PendingAnswer, Refused};
+use self::pipeline::{PIPELINE_BYTES, Pipeline};
+use crate::api::{self, Answer, ConnectionInfo, Refused};
 use crate::broker::Broker;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
@@ -162,8 +161,11 @@ async fn serve(
             node.config.connection_idle_max,
         ),
         info: Arc::new(info),
+        pending: Pipeline::new(
+            node.config.produce_pipeline_max,
+            PIPELINE_BYTES.min(node.request_budget.frame_bytes_max() / 4),
+        ),
         node,
-        pending: VecDeque::new(),
         held: None,
         has_admitted: false,
         session: None,
@@ -203,7 +205,7 @@ struct Connection {
     info: Arc<ConnectionInfo>,
     node: Arc<Broker>,
     /// Responses to admitted requests, oldest first.
-    pending: VecDeque<PendingAnswer>,
+    pending: Pipeline,
     /// A request that is not pipelined and waits for earlier responses.
     held: Option<Frame>,
     /// Whether a request other than ApiVersions has been admitted.
@@ -231,8 +233,7 @@ impl Connection {
                 }
                 continue;
             }
-            let may_read =
-                self.held.is_none() && self.pending.len() < self.node.config.produce_pipeline_max;
+            let may_read = self.held.is_none() && self.pending.has_room();
             match self.next_event(may_read).await {
                 Event::Answer(answer) => {
                     if let Err(end) = self.answer(answer, false).await {
@@ -267,7 +268,7 @@ impl Connection {
         let idle_max = node.config.connection_idle_max.filter(|_| is_idle);
         tokio::select! {
             biased;
-            answer = front(pending), if !pending.is_empty() => Event::Answer(answer),
+            answer = pending.next(), if !pending.is_empty() => Event::Answer(answer),
             frame = reader.next(), if may_read => Event::Frame(frame),
             () = node.env.clock.sleep_until(muted_until.unwrap_or_default()), if muted_until.is_some() => Event::Unmuted,
             () = sleep(idle_max), if idle_max.is_some() => Event::Idle,
@@ -289,12 +290,13 @@ impl Connection {
         if is_first {
             self.writer.set_reset_on_close(true);
         }
+        let request_bytes = frame.bytes.len();
         let mut admitted = pin!(api::admit(node, info, frame));
         let admitted = loop {
             tokio::select! {
                 biased;
                 admitted = &mut admitted => break admitted,
-                answer = front(&mut self.pending), if !self.pending.is_empty() => {
+                answer = self.pending.next(), if !self.pending.is_empty() => {
                     self.answer(answer, true).await?;
                 }
             }
@@ -304,7 +306,7 @@ impl Connection {
         }
         match admitted {
             Ok(answer) => {
-                self.pending.push_back(answer);
+                self.pending.push(answer, request_bytes);
                 Ok(())
             }
             Err(refused) => Err(self.flush(End::Refused(refused)).await),
@@ -334,26 +336,14 @@ impl Connection {
     /// Sends the replies still due, then ends as `end` says: the requests before a broken one
     /// were fine and are answered.
     async fn flush(&mut self, end: End) -> End {
-        while let Some(answer) = self.pending.pop_front() {
-            let answer = answer.await;
+        while !self.pending.is_empty() {
+            let answer = self.pending.next().await;
             if self.answer(answer, false).await.is_err() {
                 break;
             }
         }
         end
     }
-}
-
-/// The oldest pending reply, removed once it is there.
-async fn front(pending: &mut VecDeque<PendingAnswer>) -> Result<Answer, Refused> {
-    poll_fn(|cx| match pending.front_mut() {
-        None => Poll::Pending,
-        Some(answer) => answer.as_mut().poll(cx).map(|answer| {
-            pending.pop_front();
-            answer
-        }),
-    })
-    .await
 }
 
 async fn sleep(duration: Option<Duration>) {

@@ -1,5 +1,6 @@
 //! The first stages of a start: the data directory, and the recovery of its logs.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_controller::MetadataImage;
@@ -10,7 +11,7 @@ use chronik_types::Durability;
 use super::StartError;
 use super::sizing::Sizing;
 use crate::replica::replication;
-use crate::resources::data_dir::DataDir;
+use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space;
 use crate::settings::NodeConfig;
 use crate::settings::broker::BrokerSettings;
@@ -25,8 +26,36 @@ pub(super) async fn open(
         .await
         .map_err(StartError::DataDir)?;
     banner(config, &data_dir);
+    place_journal(env, config, &data_dir).await?;
     warn_of_weak_storage(env, &data_dir);
     Ok(data_dir)
+}
+
+/// Moves the journal to where `chronik.journal.dir` says. It is always reached as `journal` in the data
+/// directory, and its own name has the directory id, so that nodes can share a device.
+async fn place_journal(
+    env: &Env,
+    config: &NodeConfig,
+    data_dir: &DataDir,
+) -> Result<(), StartError> {
+    let parent = Some(config.text("chronik.journal.dir")).filter(|text| !text.is_empty());
+    let (parent, name) = (
+        parent.map(PathBuf::from),
+        format!("journal-{}", data_dir.directory_id),
+    );
+    let journal = data_dir.path.join("journal");
+    let (disk, dir, to) = (Arc::clone(&env.disk), journal.clone(), parent.clone());
+    let moved = chronik_io::task::blocking(move || disk.relocate_dir(&dir, to.as_deref(), &name));
+    let doing = match parent {
+        Some(_) => "apply chronik.journal.dir to",
+        None => "open",
+    };
+    let failed = |error| StartError::DataDir(DataDirError::Io(journal, doing, error));
+    if moved.await.map_err(failed)? {
+        let to = parent.as_ref().unwrap_or(&data_dir.path).display();
+        tracing::info!(event = "journal_moved", %to, "moved the journal");
+    }
+    Ok(())
 }
 
 /// Opens all logs, as of the journal's end.
@@ -80,6 +109,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
     LogManagerOptions {
         journal_file_bytes: config.journal_file_bytes,
         journal_files_max: config.journal_files_max,
+        bypass_bytes: config.journal_bypass_bytes,
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
         codec_memory_bytes: super::budgets::codec_bytes(config),
         upkeep: BrokerSettings { image, config }.log_maintenance(),
@@ -93,13 +123,14 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
 }
 
 fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
-    if let Some(kind @ ("tmpfs" | "ramfs" | "nfs" | "overlayfs" | "fuse" | "smb" | "9p")) =
-        env.disk.kind(&data_dir.path)
-    {
+    const WEAK: [&str; 7] = ["tmpfs", "ramfs", "nfs", "overlayfs", "fuse", "smb", "9p"];
+    let paths = [data_dir.path.clone(), data_dir.path.join("journal")];
+    let mut kinds = paths.iter().filter_map(|path| env.disk.kind(path));
+    if let Some(kind) = kinds.find(|kind| WEAK.contains(kind)) {
         tracing::warn!(
             event = "weak_storage",
             kind,
-            "the data directory is on a filesystem where fsync may not make data durable"
+            "the data directory or the journal is on a filesystem where fsync may not make data durable"
         );
     }
 }

@@ -1,9 +1,9 @@
-//! Reads far behind the end of a log leave the node to those who write and read at the end.
+//! Throttles reads far behind the end of a log while producers write, to protect their latency.
 //!
-//! They take turns, on half of the processors, so that the journal's syncs never wait for all of them
-//! at once; and while anybody writes they share a rate. Whether their data is in memory makes no
-//! difference: it got there by the kernel's reading ahead, and sending it costs the most.
-//! Absent: who reads far behind, which the log knows.
+//! Such reads then share a rate, and take turns on half of the processors. Whether their data is in
+//! the page cache makes no difference, because sending it costs the most. Without producers they are
+//! not limited at all.
+//! Absent: which reads are far behind, which the log knows.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// Without a setting each processor of the machine brings so much.
 const BYTES_PER_PROCESSOR: u64 = 40_000_000;
 /// How long after the last write reads may go on at full speed.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET: Duration = Duration::from_millis(100);
 
 /// See the module's documentation.
 pub(crate) struct ColdReadThrottle {
@@ -25,7 +25,7 @@ pub(crate) struct ColdReadThrottle {
     rate: Option<u64>,
     /// When what was read so far may have been read.
     due: Mutex<Instant>,
-    /// When somebody last wrote.
+    /// When a producer last wrote.
     written: AtomicU64,
 }
 
@@ -42,19 +42,23 @@ impl ColdReadThrottle {
         }
     }
 
-    /// Somebody writes.
+    /// A producer writes.
     pub(crate) fn note_write(&self, now: Instant) {
         self.written.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Waits until it is this reader's turn, which ends when the permit is dropped.
-    pub(crate) async fn turn(&self, clock: &Clock) -> SemaphorePermit<'_> {
+    /// Waits until it is this reader's turn, which ends when the permit is dropped. Without producers
+    /// there are no turns.
+    pub(crate) async fn turn(&self, clock: &Clock) -> Option<SemaphorePermit<'_>> {
+        if !self.is_written(clock.now()) {
+            return None;
+        }
         let turn = self.turns.acquire().await;
         let due = *self.due.lock();
-        if clock.now() < due && self.is_written(clock.now()) {
-            clock.sleep_until(due).await;
+        while clock.now() < due && self.is_written(clock.now()) {
+            clock.sleep_until(due.min(clock.now() + QUIET)).await;
         }
-        turn.expect("the semaphore is never closed")
+        turn.ok()
     }
 
     /// Counts what was read: the next turn comes later for it.

@@ -112,6 +112,8 @@ pub struct NodeConfig {
     pub journal_files_max: usize,
     /// `quota.window.*` and `controller.quota.window.*`
     pub(crate) quota_windows: QuotaWindows,
+    /// `chronik.journal.bypass.bytes`; `None` journals everything.
+    pub journal_bypass_bytes: Option<u64>,
     /// `chronik.checkpoint.max.bytes`
     pub checkpoint_bytes_max: u64,
     /// `chronik.disk.reserve.bytes`; `None` is chosen at start.
@@ -293,6 +295,8 @@ impl NodeConfig {
             journal_file_bytes: read.parsed("chronik.journal.file.bytes")?,
             journal_files_max: read.parsed("chronik.journal.files.max")?,
             quota_windows: read.quota_windows()?,
+            journal_bypass_bytes: Some(read.parsed("chronik.journal.bypass.bytes")?)
+                .filter(|bytes| *bytes > 0),
             checkpoint_bytes_max: read.parsed("chronik.checkpoint.max.bytes")?,
             disk_reserve_bytes: Some(read.parsed("chronik.disk.reserve.bytes")?)
                 .filter(|bytes| *bytes > 0),

@@ -17,6 +17,7 @@ mod groups;
 mod idempotence;
 mod input;
 mod interfaces;
+mod journal_dir;
 mod kill;
 mod large_requests;
 mod node;

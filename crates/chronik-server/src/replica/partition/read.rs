@@ -61,6 +61,10 @@ impl Partition {
             true => self.read_recent(request, upto),
             false => {
                 let clock = &self.replication.clock;
+                if self.log.is_journal_busy() {
+                    // Producers that wait for a slow sync send nothing meanwhile.
+                    throttle.note_write(clock.now());
+                }
                 let _turn = throttle.turn(clock).await;
                 let read = self.read_cold(request, upto).await;
                 read.inspect(|records| throttle.spend(clock.now(), records.len()))

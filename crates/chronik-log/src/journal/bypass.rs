@@ -1,0 +1,172 @@
+//! Large appends bypass the journal, so that their bytes are written once.
+//!
+//! They are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state
+//! record is the journal's marker: it raises the recovery point over the appends, and they are durable
+//! once it is. Other logs keep committing through the journal meanwhile.
+//!
+//! A log's operations stay in order: while it has parked appends, the writer holds none of its
+//! operations. Whatever a checkpoint does not cover goes back to the journal, so nothing waits for ever.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_io::WaitCause;
+use chronik_io::task::spawn_owner;
+
+use super::queue::Entry;
+use super::record::{LogId, Record};
+use crate::log::PartitionLog;
+use crate::manager::checkpoint_logs;
+use crate::shared::Shared;
+
+/// The parked appends of one log; never empty.
+#[derive(Debug, Default)]
+struct Parked {
+    appends: Vec<Entry>,
+    /// The last operation that a checkpoint was started for.
+    tried: u64,
+}
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(super) struct Bypass {
+    logs: BTreeMap<LogId, Parked>,
+    /// Set by the checkpoint under way when it ends.
+    checkpoint: Option<Arc<AtomicBool>>,
+}
+
+impl Bypass {
+    /// Passes new entries on to `held`, except for appends that must stay behind parked ones.
+    pub(super) fn route(&mut self, entries: Vec<Entry>, held: &mut VecDeque<Entry>) {
+        for entry in entries {
+            match (self.logs.get_mut(&entry.log.id()), &entry.record) {
+                (None, _) | (_, Record::State(_)) => held.push_back(entry),
+                (Some(parked), Record::Append { .. }) => parked.appends.push(entry),
+                (Some(_), _) => {
+                    self.release_all(held);
+                    held.push_back(entry);
+                }
+            }
+        }
+    }
+
+    /// Parks the large appends in `held`, and starts a checkpoint for them unless one is under way.
+    /// `is_known` says whether a log's creation is in the journal.
+    pub(super) fn plan(
+        &mut self,
+        shared: &Arc<Shared>,
+        held: &mut VecDeque<Entry>,
+        is_known: impl Fn(&Arc<PartitionLog>) -> bool,
+    ) {
+        let Some(bytes_min) = shared.options.bypass_bytes else {
+            return;
+        };
+        self.park_large(held, bytes_min, is_known);
+        let is_running = |is_over: &Arc<AtomicBool>| !is_over.load(Ordering::Acquire);
+        if self.checkpoint.as_ref().is_some_and(is_running) {
+            return;
+        }
+        self.checkpoint = None;
+        self.logs.retain(|_, parked| {
+            // Half the size keeps a log on this path, so that a steady load does not alternate.
+            let stays = parked.appends[0].operation > parked.tried
+                && bytes_of(&parked.appends) >= bytes_min / 2;
+            if !stays {
+                held.extend(parked.appends.drain(..));
+            }
+            stays
+        });
+        if !self.logs.is_empty() && !self.start_checkpoint(shared) {
+            self.release_all(held);
+        }
+    }
+
+    fn park_large(
+        &mut self,
+        held: &mut VecDeque<Entry>,
+        bytes_min: u64,
+        is_known: impl Fn(&Arc<PartitionLog>) -> bool,
+    ) {
+        if bytes_of(&*held) < bytes_min {
+            return;
+        }
+        // `None` for a log with an operation that only the journal can make durable.
+        let mut bytes: BTreeMap<LogId, Option<u64>> = BTreeMap::new();
+        for entry in &*held {
+            let sum = bytes.entry(entry.log.id()).or_insert(Some(0));
+            *sum = match &entry.record {
+                Record::State(_) => *sum,
+                Record::Append { .. } if is_known(&entry.log) => {
+                    sum.map(|sum| sum + bytes_of([entry]))
+                }
+                _ => None,
+            };
+        }
+        for entry in std::mem::take(held) {
+            let id = entry.log.id();
+            if matches!(entry.record, Record::Append { .. }) && bytes[&id] >= Some(bytes_min) {
+                self.logs.entry(id).or_default().appends.push(entry);
+            } else {
+                held.push_back(entry);
+            }
+        }
+    }
+
+    /// False if another checkpoint runs, which may take long, or if the journal is short of space:
+    /// what is left of it is for the checkpoint that frees a file.
+    fn start_checkpoint(&mut self, shared: &Arc<Shared>) -> bool {
+        let alone = Arc::clone(&shared.checkpointing).try_lock_owned();
+        let Some(alone) = alone.ok().filter(|_| shared.files.has_next()) else {
+            return false;
+        };
+        let mut logs = Vec::with_capacity(self.logs.len());
+        for parked in self.logs.values_mut() {
+            let last = &parked.appends[parked.appends.len() - 1];
+            parked.tried = last.operation;
+            logs.push(Arc::clone(&last.log));
+        }
+        let is_over = Arc::clone(self.checkpoint.insert(Arc::default()));
+        let own = Arc::clone(shared);
+        spawn_owner(&shared.env.exit, "segment commit", async move {
+            let waiting = own.env.waiting_for(WaitCause::Checkpoint);
+            own.stats.set_bypass_began(Some(own.env.clock.now()));
+            checkpoint_logs(&own, &logs, false).await;
+            own.stats.set_bypass_began(None);
+            drop((waiting, alone));
+            is_over.store(true, Ordering::Release);
+            own.queue.wake_writer();
+        });
+        true
+    }
+
+    /// Takes the appends that a checkpoint has made durable.
+    pub(super) fn take_durable(&mut self) -> Vec<Entry> {
+        let mut durable = Vec::new();
+        self.logs.retain(|_, Parked { appends, .. }| {
+            let count = appends.partition_point(|entry| entry.log.is_checkpointed(entry.operation));
+            durable.extend(appends.drain(..count));
+            !appends.is_empty()
+        });
+        durable
+    }
+
+    /// Hands all parked appends back to the journal.
+    pub(super) fn release_all(&mut self, held: &mut VecDeque<Entry>) {
+        let logs = std::mem::take(&mut self.logs);
+        held.extend(logs.into_values().flat_map(|parked| parked.appends));
+    }
+
+    /// The queue index of the oldest parked append.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.logs.values().map(|log| log.appends[0].index).min()
+    }
+}
+
+/// What entries take in the journal, at most.
+pub(super) fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 {
+    let sizes = entries.into_iter();
+    sizes
+        .map(|entry| entry.record.encoded_bytes_max() as u64)
+        .sum()
+}

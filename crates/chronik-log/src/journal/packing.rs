@@ -1,0 +1,119 @@
+//! Packs records into the frames of one commit, and tells beforehand whether they fit a file.
+
+use bytes::Bytes;
+
+use super::file::JournalFile;
+use super::frame::{self, frame_bytes};
+use super::record::{LogId, Record};
+
+/// Where the writer stands in the journal.
+#[derive(Debug)]
+pub(crate) struct Position {
+    pub(crate) file: JournalFile,
+    pub(crate) file_sequence: u64,
+    /// Where the next frame goes.
+    pub(crate) at: u64,
+    /// The next frame's sequence.
+    pub(crate) frame_sequence: u64,
+}
+
+/// Frames being put together for one commit.
+pub(crate) struct Frames {
+    file_sequence: u64,
+    next_sequence: u64,
+    durable_upto: u64,
+    frame_max: usize,
+    payload: Vec<Bytes>,
+    payload_bytes: usize,
+    pub(crate) out: Vec<Bytes>,
+    /// Bytes of the closed frames.
+    pub(crate) bytes: u64,
+    pub(super) records: u64,
+}
+
+impl Frames {
+    pub(crate) fn new(position: &Position, durable_upto: u64, frame_max: usize) -> Self {
+        Self {
+            file_sequence: position.file_sequence,
+            next_sequence: position.frame_sequence,
+            durable_upto,
+            frame_max,
+            payload: Vec::new(),
+            payload_bytes: 0,
+            out: Vec::new(),
+            bytes: 0,
+            records: 0,
+        }
+    }
+
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.next_sequence
+    }
+
+    pub(crate) fn add(&mut self, id: LogId, operation: u64, record: &Record) {
+        let bytes = record.encoded_bytes_max();
+        if self.payload_bytes > 0 && self.payload_bytes + bytes > self.frame_max {
+            self.close_frame(false);
+        }
+        record.encode(id, operation, &mut self.payload);
+        // The bound, not the bytes: it must agree with what `Fit` counted.
+        self.payload_bytes += bytes;
+        self.records += 1;
+    }
+
+    pub(super) fn prepend(&mut self, block: Bytes) {
+        self.out.insert(0, block);
+    }
+
+    /// Ends the frame under way; without records only if an empty one is wanted.
+    pub(crate) fn close_frame(&mut self, even_empty: bool) {
+        if self.payload.is_empty() && !even_empty {
+            return;
+        }
+        let payload = std::mem::take(&mut self.payload);
+        self.payload_bytes = 0;
+        self.bytes += frame::encode(
+            self.file_sequence,
+            self.next_sequence,
+            self.durable_upto,
+            payload,
+            &mut self.out,
+        );
+        self.next_sequence += 1;
+    }
+}
+
+/// Whether records still fit below a limit, packed as [`Frames`] packs them.
+pub(super) struct Fit {
+    at: u64,
+    limit: u64,
+    frame_max: usize,
+    payload_bytes: usize,
+}
+
+impl Fit {
+    pub(super) fn new(at: u64, limit: u64, frame_max: usize) -> Self {
+        Self {
+            at,
+            limit,
+            frame_max,
+            payload_bytes: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, record: &Record) -> bool {
+        let bytes = record.encoded_bytes_max();
+        let (mut at, mut payload) = (self.at, self.payload_bytes);
+        if payload > 0 && payload + bytes > self.frame_max {
+            at += frame_bytes(payload);
+            payload = 0;
+        }
+        payload += bytes;
+        if at + frame_bytes(payload) > self.limit {
+            return false;
+        }
+        self.at = at;
+        self.payload_bytes = payload;
+        true
+    }
+}

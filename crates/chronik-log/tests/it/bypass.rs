@@ -1,0 +1,98 @@
+//! Large appends that are synced in their segments instead of the journal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::fs::sim::Fault;
+use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog};
+use chronik_types::{Durability, Offset};
+
+use crate::support::*;
+
+const LARGE: [u8; 20_000] = [7; 20_000];
+const A_WHILE: Duration = Duration::from_secs(1);
+
+/// The logs `large-0` and `small-0`, with a journal that knows them and has a file to switch to.
+async fn two_logs(world: &SimWorld) -> (LogManager, [Arc<PartitionLog>; 2]) {
+    let options = LogManagerOptions {
+        bypass_bytes: Some(16 << 10),
+        ..options()
+    };
+    let (manager, _) = world.open_with(options).await;
+    let logs = ["large", "small"].map(|name| {
+        let log = manager.create(key(name, 0), Durability::QuorumFsync, LogConfig::default());
+        log.unwrap()
+    });
+    manager.flush().await;
+    tokio::time::sleep(A_WHILE).await;
+    (manager, logs)
+}
+
+async fn after_power_cut(world: &SimWorld) -> Arc<PartitionLog> {
+    world.disk.crash_losing_unsynced();
+    let (manager, report) = world.open().await;
+    assert_eq!(report.offline, []);
+    let key = key("large", 0);
+    manager.get(key.topic_id, key.partition).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_appends_are_written_once_and_survive_a_power_cut() {
+    let world = SimWorld::new();
+    let (manager, [large, _]) = two_logs(&world).await;
+    let before = manager.stats().journal_bytes;
+    for _ in 0..5 {
+        let end = write(&large, 1, &LARGE).last_offset.next();
+        large.durable(end).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let stats = manager.stats();
+    assert_eq!(stats.journal_bytes - before, 5 * 4096, "one marker each");
+    assert!(stats.bypassed_bytes > 5 * LARGE.len() as u64);
+    write(&large, 1, b"through the journal again");
+    manager.flush().await;
+    let written = read_all(&large);
+    drop((manager, large));
+    assert!(read_all(&*after_power_cut(&world).await) == written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_segment_delays_only_its_own_log() {
+    let world = SimWorld::new();
+    let (manager, [large, small]) = two_logs(&world).await;
+    let hung = world.disk.inject("*large-0*", Fault::HungSync);
+    write(&large, 1, &LARGE);
+    tokio::time::sleep(A_WHILE).await;
+    write(&large, 1, b"stays behind the large one");
+    write(&small, 1, b"value");
+    assert!(
+        tokio::time::timeout(A_WHILE, manager.flush())
+            .await
+            .is_err()
+    );
+    assert_eq!(large.offsets().durable_end, Offset::ZERO);
+    assert_eq!(small.offsets().durable_end, Offset::new(1));
+    assert!(manager.writing_for() > Some(A_WHILE), "a hung disk shows");
+    world.disk.heal(hung);
+    manager.flush().await;
+    assert_eq!(large.offsets().durable_end, Offset::new(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncation_during_the_sync_follows_the_appends_into_the_journal() {
+    let world = SimWorld::new();
+    let (manager, [large, _]) = two_logs(&world).await;
+    let hung = world.disk.inject("*large-0*", Fault::HungSync);
+    write(&large, 1, &LARGE);
+    write(&large, 1, &LARGE);
+    tokio::time::sleep(A_WHILE).await;
+    large.truncate(Offset::new(1)).await.unwrap();
+    write(&large, 1, b"other");
+    manager.flush().await;
+    world.disk.heal(hung);
+    tokio::time::sleep(A_WHILE).await;
+    let written = read_all(&large);
+    assert!(written.len() < 2 * LARGE.len());
+    drop((manager, large));
+    assert!(read_all(&*after_power_cut(&world).await) == written);
+}

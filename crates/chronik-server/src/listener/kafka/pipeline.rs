@@ -1,0 +1,150 @@
+//! The responses that a connection still owes, oldest first.
+//!
+//! It is bounded by the requests' count and bytes, so that one client neither takes the memory budget
+//! nor makes every group commit long. Responses that are ready together go out in one write.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use crate::api::{Answer, PendingAnswer, Refused};
+
+/// The bytes of requests in flight from which a connection reads no further one.
+pub(super) const PIPELINE_BYTES: usize = 8 << 20;
+/// Responses are joined until they have this size.
+const JOINED_BYTES: usize = 16 << 10;
+
+/// See the module's documentation.
+pub(super) struct Pipeline {
+    /// Each with the size of its request.
+    pending: VecDeque<(PendingAnswer, usize)>,
+    bytes: usize,
+    requests_max: usize,
+    bytes_max: usize,
+}
+
+impl Pipeline {
+    pub(super) fn new(requests_max: usize, bytes_max: usize) -> Self {
+        Self {
+            pending: VecDeque::new(),
+            bytes: 0,
+            requests_max,
+            bytes_max,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Whether another request may be read. One always may.
+    pub(super) fn has_room(&self) -> bool {
+        self.is_empty() || (self.pending.len() < self.requests_max && self.bytes < self.bytes_max)
+    }
+
+    pub(super) fn push(&mut self, answer: PendingAnswer, request_bytes: usize) {
+        self.bytes += request_bytes;
+        self.pending.push_back((answer, request_bytes));
+    }
+
+    /// The oldest response, joined with the small ones behind it that are ready too. Cancel-safe, and
+    /// never ready while the pipeline is empty.
+    pub(super) async fn next(&mut self) -> Result<Answer, Refused> {
+        poll_fn(|cx| {
+            let mut answer = std::task::ready!(self.poll_front(cx));
+            if let Ok(Answer::Reply { reply, held: None }) = &mut answer {
+                while reply.regions.is_empty()
+                    && reply.len() < JOINED_BYTES
+                    && let Poll::Ready(next) = self.poll_front(cx)
+                {
+                    match next {
+                        Ok(Answer::Reply {
+                            reply: more,
+                            held: None,
+                        }) if more.regions.is_empty() => {
+                            more.rope
+                                .into_iter()
+                                .for_each(|chunk| reply.rope.push(chunk));
+                        }
+                        other => {
+                            self.pending
+                                .push_front((Box::pin(std::future::ready(other)), 0));
+                            break;
+                        }
+                    }
+                }
+            }
+            Poll::Ready(answer)
+        })
+        .await
+    }
+
+    fn poll_front(&mut self, cx: &mut Context<'_>) -> Poll<Result<Answer, Refused>> {
+        let Some((answer, bytes)) = self.pending.front_mut() else {
+            return Poll::Pending;
+        };
+        let answer = std::task::ready!(answer.as_mut().poll(cx));
+        self.bytes -= *bytes;
+        self.pending.pop_front();
+        Poll::Ready(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use chronik_protocol::Rope;
+
+    use super::*;
+    use crate::net::Reply;
+
+    fn ready(text: &'static str) -> PendingAnswer {
+        let mut rope = Rope::default();
+        rope.push(Bytes::from_static(text.as_bytes()));
+        let regions = VecDeque::new();
+        let reply = Reply { rope, regions };
+        Box::pin(std::future::ready(Ok(Answer::Reply { reply, held: None })))
+    }
+
+    async fn next_text(pipeline: &mut Pipeline) -> Option<Bytes> {
+        match pipeline.next().await {
+            Ok(Answer::Reply { reply, .. }) => Some(reply.rope.into_bytes()),
+            _ => None,
+        }
+    }
+
+    #[tokio::test]
+    async fn ready_responses_are_joined_in_order_up_to_a_failure_or_a_pending_one() {
+        let mut pipeline = Pipeline::new(100, 100);
+        let failure: PendingAnswer = Box::pin(async { Err(Refused::FailedWithoutResponse) });
+        let pending: PendingAnswer = Box::pin(std::future::pending());
+        for answer in [
+            ready("a"),
+            ready("b"),
+            failure,
+            ready("c"),
+            pending,
+            ready("d"),
+        ] {
+            pipeline.push(answer, 1);
+        }
+        assert_eq!(next_text(&mut pipeline).await.unwrap(), "ab");
+        assert_eq!(next_text(&mut pipeline).await, None);
+        assert_eq!(next_text(&mut pipeline).await.unwrap(), "c");
+        assert_eq!((pipeline.pending.len(), pipeline.bytes), (2, 2));
+    }
+
+    #[tokio::test]
+    async fn it_is_full_by_count_or_by_bytes() {
+        for sizes in [&[1, 1, 1][..], &[60, 40], &[5000]] {
+            let mut pipeline = Pipeline::new(3, 100);
+            for size in sizes {
+                assert!(pipeline.has_room());
+                pipeline.push(ready("a"), *size);
+            }
+            assert!(!pipeline.has_room(), "{sizes:?}");
+            next_text(&mut pipeline).await;
+            assert!(pipeline.has_room());
+        }
+    }
+}
