@@ -9,6 +9,7 @@
 
 mod access;
 mod admin_changes;
+mod allowed_topics;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
@@ -65,6 +66,7 @@ use chronik_protocol::{
 use chronik_types::{Instant, Principal, SecurityProtocol};
 
 use self::access::{Access, Needs};
+use self::allowed_topics::AllowedTopics;
 use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
@@ -203,6 +205,8 @@ impl<R> From<R> for Completed<R> {
 /// What handlers may know about the connection a request came on.
 #[derive(Debug)]
 pub(crate) struct ConnectionInfo {
+    /// Speeds up the authorization of repeated requests.
+    pub(crate) allowed_topics: Mutex<AllowedTopics>,
     /// The name of the listener it came in on.
     pub(crate) listener: Arc<str>,
     /// The listener's security protocol.

@@ -26,6 +26,7 @@ pub use node::inspector::{Inspector, Replica};
 pub use node::{Node, StartError};
 pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};
+pub use security::audit::AUDIT_LOGGER;
 pub use security::tls::check_tls;
 pub use settings::Voter;
 pub use telemetry::health::{Health, Stage};

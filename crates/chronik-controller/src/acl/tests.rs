@@ -24,7 +24,7 @@ const HOSTS: &[(&str, &[usize])] = &[
 const ADDRESSES: [&str; 4] = ["10.0.0.1", "10.0.0.2", "10.0.1.1", "::1"];
 
 fn name() -> impl Strategy<Value = String> {
-    prop_oneof![8 => "[aäö]{1,4}", 1 => Just(WILDCARD.to_owned())]
+    prop_oneof![20 => "[äö]{1,3}", 1 => Just(WILDCARD.to_owned())]
 }
 
 pub(crate) fn acl() -> impl Strategy<Value = Acl> {
@@ -112,13 +112,14 @@ proptest! {
     #[test]
     fn the_index_decides_as_a_scan_of_all_acls_does(
         acls in vec(acl(), 0..80),
-        topic in name(),
-        from in 0..ADDRESSES.len(),
+        clients in vec((name(), 0..ADDRESSES.len()), 6),
         allow_everyone_if_no_acl_found: bool,
     ) {
         let set: Acls = acls.iter().cloned().collect();
         let config = AuthorizerConfig { allow_everyone_if_no_acl_found, ..Default::default() };
-        for operation in ResourceType::Topic.operations().iter().copied() {
+        let operations = ResourceType::Topic.operations().iter();
+        let cases = operations.flat_map(|op| clients.iter().map(move |client| (*op, client.clone())));
+        for (operation, (topic, from)) in cases {
             let (principal, resource) = (&Principal::user("a"), Resource::topic(&topic));
             let action = Action { principal, address: address(from), operation, resource };
             let expected = scan(&acls, from, operation, &topic, allow_everyone_if_no_acl_found);

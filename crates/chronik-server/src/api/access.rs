@@ -3,7 +3,7 @@
 //! Every handler declares an [`Access`]. Admission applies a cluster-wide check before the handler
 //! runs. Topics and groups are checked one by one, with the declared operation, when the handler
 //! resolves them through its [`Context`]; `cargo xtask tidy` rejects any other lookup of a topic.
-//! A name is checked before its existence, so a denial does not reveal whether the topic exists.
+//! A denied name gets the same error whether or not the topic exists.
 
 use std::sync::Arc;
 
@@ -150,18 +150,23 @@ impl Context {
         image: &'i MetadataImage,
         key: TopicKey<'_>,
     ) -> Result<&'i TopicImage, ErrorCode> {
-        match key {
-            TopicKey::Name(name) => {
+        let topic = match (find(image, key), key) {
+            (Some(topic), _) => topic,
+            (None, TopicKey::Id(_)) => return Err(ErrorCode::UnknownTopicId),
+            (None, TopicKey::Name(name)) => {
                 self.authorize_topic(name)?;
-                image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+                return Err(ErrorCode::UnknownTopicOrPartition);
             }
-            TopicKey::Id(id) => {
-                let topic = image.topic_by_id(TopicId::new(id));
-                let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
+        };
+        if self.node.config.authorizer.is_some() {
+            let (acls, used) = (image.acls(), (self.api_key, topic.id));
+            let allowed = &self.connection.allowed_topics;
+            if !allowed.lock().contains(acls, &self.principal, used) {
                 self.authorize_topic(topic.name.as_str())?;
-                Ok(topic)
+                allowed.lock().insert(acls, &self.principal, used);
             }
         }
+        Ok(topic)
     }
 
     /// Finds a topic that the client may describe, without logging a denial.
@@ -170,11 +175,7 @@ impl Context {
         image: &'i MetadataImage,
         key: TopicKey<'_>,
     ) -> Option<&'i TopicImage> {
-        let topic = match key {
-            TopicKey::Name(name) => image.topic(name),
-            TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
-        };
-        topic.filter(|topic| self.may_describe_topic(topic.name.as_str()))
+        find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
     /// The partitions of a topic that the handler has authorized, for charging a quota.
@@ -249,6 +250,13 @@ impl Context {
             }
         }
         std::future::pending().await
+    }
+}
+
+fn find<'i>(image: &'i MetadataImage, key: TopicKey<'_>) -> Option<&'i TopicImage> {
+    match key {
+        TopicKey::Name(name) => image.topic(name),
+        TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
     }
 }
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, ItemResult, Operation, PartitionResults, Plan,
-    Requester, TopicRef,
+    ApiError, ControllerRequest, ControllerResponse, ElectionType, ItemResult, Operation,
+    PartitionResults, Plan, Requester, TopicRef,
 };
 use chronik_types::{ErrorCode, Principal};
 
@@ -51,7 +51,7 @@ impl Context {
     ) -> Plan {
         let change = match operation.node() {
             Some(node) => format!("{} node {node}", operation.name()),
-            None => operation.name().to_owned(),
+            None => on_topics(operation.name(), &operated_topics(&operation)),
         };
         let planned = (self.node).operate_for(self.requester(), operation, dry_run, timeout_ms);
         let plan = planned.await;
@@ -152,11 +152,39 @@ fn requested(request: &ControllerRequest) -> Vec<Change> {
         Request::RemoveBroker { node } => {
             each(&[node], |n| unkeyed(format!("unregister node {n}")))
         }
+        Request::ElectLeaders(request) => {
+            let topics = request.topics.iter().flatten();
+            let topics: Vec<&str> = topics.map(|(topic, _)| topic.as_str()).collect();
+            let action = match request.kind {
+                ElectionType::Preferred => "preferred leader election",
+                ElectionType::Unclean => "unclean leader election",
+            };
+            each(&[action], |action| unkeyed(on_topics(action, &topics)))
+        }
         Request::CreateAcls(acls) => each(acls, |acl| unkeyed(format!("create ACL {acl}"))),
         Request::DeleteAcls(filters) => each(&[filters.len()], |count| {
             unkeyed(format!("delete the ACLs that match {count} filter(s)"))
         }),
         other => each(&[other.name()], |name| unkeyed((*name).to_owned())),
+    }
+}
+
+fn operated_topics(operation: &Operation) -> Vec<&str> {
+    let mut topics: Vec<&str> = match operation {
+        Operation::SetReplicationFactor(topics) => topics.iter().map(|t| t.0.as_str()).collect(),
+        Operation::Reassign(partitions) => partitions.iter().map(|p| p.0.as_str()).collect(),
+        Operation::CancelMoves(topics) => topics.iter().map(|t| t.0.as_str()).collect(),
+        _ => Vec::new(),
+    };
+    topics.dedup();
+    topics
+}
+
+/// An action that covers all topics unless it names some.
+fn on_topics(action: &str, topics: &[&str]) -> String {
+    match topics {
+        [] => format!("{action} on all topics"),
+        _ => format!("{action} on topics {}", names(topics)),
     }
 }
 

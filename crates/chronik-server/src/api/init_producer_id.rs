@@ -31,7 +31,7 @@ impl Handler for InitProducerId {
             }
             Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
             Some(id) => {
-                tracing::warn!(event = "transactions_refused", peer = %context.connection.peer, transactional_id = %id.as_str(), "transactions are not supported yet");
+                tracing::warn!(event = "transactions_refused", peer = %context.connection.peer, transactional_id = id.as_str(), "transactions are not supported yet");
                 Err(ErrorCode::TransactionalIdAuthorizationFailed)
             }
             None => match authorize_idempotence(&context) {

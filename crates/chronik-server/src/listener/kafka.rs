@@ -111,6 +111,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         node.metrics.connection_opened();
         let info = ConnectionInfo {
+            allowed_topics: Mutex::default(),
             listener: Arc::clone(&name),
             protocol,
             peer,

@@ -16,7 +16,8 @@ use chronik_io::sync::Mutex;
 use chronik_types::{Instant, Principal};
 use tokio::sync::Notify;
 
-const LOGGER: &str = "chronik::audit";
+/// The logger of the audit log, which has rate limits of its own.
+pub const AUDIT_LOGGER: &str = "chronik::audit";
 /// The period of the rate limits.
 const WINDOW: Duration = Duration::from_secs(10);
 /// A longer field is cut.
@@ -81,7 +82,7 @@ impl Audit {
     /// A client has authenticated as `caller.principal`.
     pub(crate) fn login(&self, caller: Caller<'_>, mechanism: &str) {
         if self.admits(Kind::Login, caller) {
-            tracing::info!(target: LOGGER, event = "audit_login", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), "login succeeded");
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), "login succeeded");
         }
     }
 
@@ -96,7 +97,7 @@ impl Audit {
     ) {
         if self.admits(Kind::LoginFailed, caller) {
             let user = user.map(cut);
-            tracing::warn!(target: LOGGER, event = "audit_login_failed", user = user.as_deref(), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), reason = &*cut(reason), "login failed");
+            tracing::warn!(target: AUDIT_LOGGER, event = "audit_login_failed", user = user.as_deref(), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), reason = &*cut(reason), "login failed");
         }
     }
 
@@ -110,7 +111,7 @@ impl Audit {
     ) {
         if self.admits(Kind::Denied, caller) {
             let rule = ruling.to_string();
-            tracing::info!(target: LOGGER, event = "audit_denied", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*cut(resource.name), rule = &*cut(&rule), "access denied");
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_denied", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*cut(resource.name), rule = &*cut(&rule), "access denied");
         }
     }
 
@@ -123,7 +124,7 @@ impl Audit {
         outcome: &'static str,
     ) {
         if self.admits(Kind::Change, caller) {
-            tracing::info!(target: LOGGER, event = "audit_change", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*cut(change), outcome, "administrative change");
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*cut(change), outcome, "administrative change");
         }
     }
 
@@ -141,7 +142,7 @@ impl Audit {
         for kind in Kind::ALL {
             let count = std::mem::take(&mut self.limiters[kind as usize].lock().dropped);
             if count > 0 {
-                tracing::warn!(target: LOGGER, event = "audit_dropped", kind = kind.event(), count, "audit events were dropped by the rate limit");
+                tracing::warn!(target: AUDIT_LOGGER, event = "audit_dropped", kind = kind.event(), count, "audit events were dropped by the rate limit");
             }
         }
     }

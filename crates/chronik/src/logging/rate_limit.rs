@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_io::sync::Mutex;
+use chronik_server::AUDIT_LOGGER;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -62,8 +63,9 @@ impl Allowance {
 impl<S: Subscriber> Layer<S> for RateLimit {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        // The reports themselves are bounded by the number of places.
-        if *metadata.level() > Level::WARN || metadata.target() == module_path!() {
+        // The reports are bounded by the number of places, and the audit log has limits per client.
+        let is_exempt = [module_path!(), AUDIT_LOGGER].contains(&metadata.target());
+        if *metadata.level() > Level::WARN || is_exempt {
             return true;
         }
         let mut line = Line::default();
@@ -137,6 +139,20 @@ impl fmt::Write for Line {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warnings_of_the_audit_log_are_not_limited_here() {
+        use tracing_subscriber::layer::SubscriberExt as _;
+
+        let limit = RateLimit::default();
+        let places = Arc::clone(&limit.0);
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(limit), || {
+            tracing::warn!(target: AUDIT_LOGGER, "not counted");
+            assert_eq!(places.lock().len(), 0);
+            tracing::warn!(target: "other", "counted");
+            assert_eq!(places.lock().len(), 1);
+        });
+    }
 
     #[test]
     fn identical_lines_stop_early_distinct_ones_late_and_the_next_window_starts_anew() {

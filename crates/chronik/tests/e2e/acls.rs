@@ -248,6 +248,23 @@ async fn the_audit_log_escapes_names_omits_values_and_counts_a_flood() {
     admin.0.call(&rows::create_topic(TOPIC, false), 7).await;
     node.wait_for_line("outcome=\"TOPIC_ALREADY_EXISTS\"");
 
+    let elect = m::ElectLeadersRequest {
+        election_type: 1,
+        topic_partitions: None,
+        ..Default::default()
+    };
+    admin.0.call(&elect, 2).await;
+    node.wait_for_line("change=\"unclean leader election on all topics\"");
+    // No other log line lets a client begin a line of its own.
+    let transactional_id = Some("t\nforged".into());
+    let init = m::InitProducerIdRequest {
+        transactional_id,
+        ..Default::default()
+    };
+    admin.0.call(&init, 4).await;
+    let refused = node.wait_for_line("event=\"transactions_refused\"");
+    assert!(refused.contains("forged"), "{refused}");
+
     let forged = (0..200).map(|n| format!("g{n}\n\u{1b}[2Jevent=\"ready\"").into());
     let describe = m::DescribeGroupsRequest {
         groups: forged.collect(),
@@ -262,7 +279,9 @@ async fn the_audit_log_escapes_names_omits_values_and_counts_a_flood() {
     node.signal(chronik_testkit::Signal::TERM);
     let dropped = node.wait_for_line("event=\"audit_dropped\"");
     assert_eq!(field(&dropped, "count=").as_deref(), Some("150"));
-    assert!(!node.log.lock().unwrap().concat().contains("hunter2"));
+    let log = node.log.lock().unwrap().concat();
+    assert_eq!(log.matches("event=\"audit_denied\"").count(), 50);
+    assert!(!log.contains("hunter2"));
 }
 
 #[tokio::test]
@@ -278,12 +297,14 @@ async fn the_controller_logs_a_forwarded_client_and_a_restarted_node_waits_for_t
     admin
         .grant(&[(ResourceType::Topic, AclOperation::Create), READ], &[])
         .await;
-    // At least two of these are forwarded. Each node has the new right because of the read barrier.
+    // At least two of these are forwarded.
     let mut peers = Vec::new();
     for id in 1..=3 {
         let mut client = Socket::connect(CLIENT, cluster.addresses.kafka_of(id))
             .await
             .unwrap();
+        let describe = rows::describe_topic(TOPIC);
+        every_api::until(async || errors(&client.call(&describe, 0).await) != [DENIED]).await;
         let create = rows::create_topic(&format!("{PREFIX}{id}"), false);
         assert_eq!(client.call(&create, 7).await.topics[0].error_code, 0);
         peers.push(format!("peer={}", client.stream.local_addr().unwrap()));

@@ -64,6 +64,7 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
         reservation,
     };
     let connection = Arc::new(ConnectionInfo {
+        allowed_topics: Default::default(),
         protocol: chronik_types::SecurityProtocol::Plaintext,
         principal: chronik_io::sync::Mutex::new(chronik_types::Principal::anonymous()),
         has_token_login: chronik_io::sync::Mutex::new(false),

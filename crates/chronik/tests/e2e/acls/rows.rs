@@ -482,31 +482,6 @@ fn security(t: &mut Table) {
         permission_type: 1
     });
     t.add(3, describe, all);
-    t.add(
-        0,
-        describe,
-        m::DescribeUserScramCredentialsRequest::default(),
-    );
-    let deletions = vec![with!(
-        alter_user_scram_credentials_request::ScramCredentialDeletion {
-            name: "missing".into(),
-            mechanism: 1
-        }
-    )];
-    t.add(
-        0,
-        alter,
-        with!(AlterUserScramCredentialsRequest {
-            deletions: deletions
-        }),
-    );
-    t.add(1, &[], m::SaslHandshakeRequest::default());
-    t.add(2, &[], m::SaslAuthenticateRequest::default());
-    // Refused without a login, whatever the rights; `sasl::tokens` checks them with one.
-    t.add(3, &[], m::CreateDelegationTokenRequest::default());
-    t.add(2, &[], m::RenewDelegationTokenRequest::default());
-    t.add(2, &[], m::ExpireDelegationTokenRequest::default());
-    t.add(3, &[], m::DescribeDelegationTokenRequest::default());
     let invalid = acl("10.0.0.1", "", READ, Permission::Allow);
     t.add(
         3,

@@ -1,0 +1,82 @@
+//! The topics that a connection was last allowed to use, so that a repeated request costs the same
+//! however many ACLs there are.
+//!
+//! The entries belong to one set of ACLs and one principal, and count for no other: nothing has to
+//! invalidate them. Denials are not remembered, because each is audited.
+
+use std::sync::{Arc, Weak};
+
+use chronik_controller::acl::Acls;
+use chronik_protocol::ApiKey;
+use chronik_types::{Principal, TopicId};
+
+/// With more topics than this in turn, some are checked against the ACLs every time.
+const TOPICS_MAX: usize = 64;
+
+/// An API and a topic. A topic's id always stands for the same name.
+type Use = (ApiKey, TopicId);
+
+/// Allocates nothing until a topic is inserted.
+#[derive(Debug, Default)]
+pub(crate) struct AllowedTopics {
+    /// Weak, so that an idle connection keeps no old ACLs alive.
+    acls: Weak<Acls>,
+    principal: Option<Principal>,
+    uses: Vec<Use>,
+}
+
+impl AllowedTopics {
+    pub(super) fn contains(&self, acls: &Arc<Acls>, principal: &Principal, wanted: Use) -> bool {
+        self.belongs_to(acls, principal) && self.uses.contains(&wanted)
+    }
+
+    pub(super) fn insert(&mut self, acls: &Arc<Acls>, principal: &Principal, allowed: Use) {
+        if !self.belongs_to(acls, principal) {
+            self.acls = Arc::downgrade(acls);
+            self.principal = Some(principal.clone());
+            self.uses.clear();
+        }
+        // Replacing only the last entry keeps the others useful when many topics come in turn.
+        self.uses.truncate(TOPICS_MAX - 1);
+        self.uses.push(allowed);
+    }
+
+    fn belongs_to(&self, acls: &Arc<Acls>, principal: &Principal) -> bool {
+        self.acls.as_ptr() == Arc::as_ptr(acls) && self.principal.as_ref() == Some(principal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    fn produce(topic: u8) -> Use {
+        (ApiKey::Produce, TopicId::new(Uuid::from_bytes([topic; 16])))
+    }
+
+    #[test]
+    fn an_entry_counts_only_for_its_acls_principal_api_and_topic() {
+        let (mut acls, alice) = (Arc::default(), Principal::user("alice"));
+        let mut allowed = AllowedTopics::default();
+        allowed.insert(&acls, &alice, produce(1));
+        assert!(allowed.contains(&acls, &alice, produce(1)));
+        assert!(!allowed.contains(&acls, &alice, produce(2)));
+        assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, produce(1).1)));
+        assert!(!allowed.contains(&acls, &Principal::user("bob"), produce(1)));
+        // This is how an image changes its ACLs, here as their only owner.
+        Arc::make_mut(&mut acls);
+        assert!(!allowed.contains(&acls, &alice, produce(1)));
+        allowed.insert(&acls, &alice, produce(2));
+        assert!(!allowed.contains(&acls, &alice, produce(1)));
+    }
+
+    #[test]
+    fn the_number_of_entries_is_bounded() {
+        let (acls, alice) = (Arc::default(), Principal::user("alice"));
+        let mut allowed = AllowedTopics::default();
+        (0..=255).for_each(|topic| allowed.insert(&acls, &alice, produce(topic)));
+        assert_eq!(allowed.uses.len(), TOPICS_MAX);
+    }
+}
