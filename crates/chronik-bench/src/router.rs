@@ -211,7 +211,10 @@ async fn locate(target: Target, known: Vec<Connection>) -> Result<Located, Clien
             .find(|c| c.addr() == broker.addr && !c.is_closed());
         let connection = match open {
             Some(connection) => Some(connection.clone()),
-            None => open_connection(&broker.addr, &target.connection).await.ok(),
+            None => match open_connection(&broker.addr, &target.connection).await {
+                Err(error @ ClientError::Security { .. }) => return Err(error),
+                opened => opened.ok(),
+            },
         };
         connections.insert(leader, connection);
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use chronik_client::{Acks, Client, OffsetSpec};
+use chronik_client::{Acks, Client, ConnectionOptions, OffsetSpec};
 use chronik_types::PartitionId;
 use chronik_verify::{TemporaryTopic, content};
 use tokio::sync::watch;
@@ -68,7 +68,10 @@ impl Context {
                 client: client.clone(),
                 topic: topic.to_owned(),
                 partitions: partitions.unsigned_abs() as usize,
-                connection: options.client().connection,
+                connection: ConnectionOptions {
+                    security: client.options().connection.security.clone(),
+                    ..options.client().connection
+                },
             },
             payloads: Payloads::new(
                 options.record_size,

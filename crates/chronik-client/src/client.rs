@@ -4,14 +4,18 @@
 //! A call that failed in transit is repeated, so what it does must bear that: creating a topic
 //! may then report that it exists. Absent: membership in groups, transactions, any task of its own.
 
+mod acls;
 mod admin;
 mod configs;
 mod groups;
 mod log;
 mod operations;
+mod quotas;
 mod status;
+mod users;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,6 +31,7 @@ use crate::backoff::{Backoff, Retry};
 use crate::pool::Pool;
 use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 
+pub use acls::AclBinding;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
@@ -37,10 +42,12 @@ pub use operations::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
 };
+pub use quotas::{QuotaEntity, QuotaLimits};
 pub use status::{
     NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,
     ReplicatedTopic,
 };
+pub use users::{DelegationToken, ScramCredentials};
 
 /// How a client behaves.
 #[derive(Clone, Debug)]
@@ -169,7 +176,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn options(&self) -> &ClientOptions {
+    /// The options that it was made with.
+    pub fn options(&self) -> &ClientOptions {
         &self.0.options
     }
 
@@ -268,9 +276,11 @@ impl Client {
         for addr in self.candidates() {
             let connection = match self.connection(&addr).await {
                 Ok(connection) => connection,
+                // Other nodes have the same settings, and each attempt counts as a failed login.
+                Err(error @ ClientError::Security { .. }) => return Err(error),
                 Err(error) => {
                     self.0.doubts.fetch_add(1, Ordering::Relaxed);
-                    last = error;
+                    last = more_specific(last, error);
                     continue;
                 }
             };
@@ -278,7 +288,7 @@ impl Client {
                 // It may have been carried out: whether to ask another is for the caller to say.
                 Err(error @ (ClientError::Closed { .. } | ClientError::TimedOut { .. })) => {
                     self.0.doubts.fetch_add(1, Ordering::Relaxed);
-                    last = error;
+                    last = more_specific(last, error);
                 }
                 other => return other,
             }
@@ -310,6 +320,22 @@ impl Client {
     fn addr_of(&self, node: NodeId) -> Option<String> {
         let cluster = self.cluster();
         cluster.brokers.get(&node).map(|broker| broker.addr.clone())
+    }
+}
+
+/// The later error, unless it only says that a node is down and the earlier one came from a node that
+/// is running.
+fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
+    let is_refused = |error: &ClientError| matches!(error, ClientError::Connect { kind, .. } if *kind == ErrorKind::ConnectionRefused);
+    let is_running = match &earlier {
+        ClientError::Connect { kind, .. } => {
+            matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+        }
+        other => matches!(other, ClientError::Closed { .. }),
+    };
+    match is_running && is_refused(&later) {
+        true => earlier,
+        false => later,
     }
 }
 

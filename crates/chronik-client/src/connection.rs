@@ -8,12 +8,15 @@
 //! left waiting. Keeps I14: a frame larger than allowed is refused by its size, before it is read.
 //! Absent: reconnecting (the pool does that) and waiting for `throttle_time_ms` (the server mutes).
 
+mod diagnosis;
 mod io;
+mod session;
 mod versions;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,8 +26,11 @@ use chronik_protocol::{ApiKey, Limits, Request, Rope, Str, decode_response, enco
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
-use crate::ClientError;
+use crate::security::tls;
+use crate::{ClientError, Sasl, Security, SecurityError};
+use session::Session;
 use versions::Ranges;
 
 /// How a connection behaves.
@@ -38,16 +44,19 @@ pub struct ConnectionOptions {
     pub request_timeout: Duration,
     /// The largest answer, in bytes.
     pub frame_max: usize,
+    /// TLS and the SASL login.
+    pub security: Security,
 }
 
 impl Default for ConnectionOptions {
-    /// `chronik`, 10 s, 30 s and 128 MiB.
+    /// `chronik`, 10 s, 30 s, 128 MiB and plaintext.
     fn default() -> Self {
         Self {
             client_id: "chronik".into(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
             frame_max: 128 << 20,
+            security: Security::default(),
         }
     }
 }
@@ -60,11 +69,14 @@ pub struct Connection(Arc<Inner>);
 struct Inner {
     shared: Arc<Shared>,
     task: JoinHandle<()>,
+    /// Re-authenticates, if the SASL session has an end.
+    renewal: OnceLock<JoinHandle<()>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.task.abort();
+        self.renewal.get().inspect(|renewal| renewal.abort());
     }
 }
 
@@ -85,6 +97,8 @@ struct State {
     pending: BTreeMap<i32, Answer>,
     /// `None` once the connection has failed.
     outgoing: Option<mpsc::UnboundedSender<Rope>>,
+    /// During re-authentication: the requests that wait for its end.
+    held: Option<Vec<Rope>>,
     failure: Option<ClientError>,
     ranges: Option<Arc<Ranges>>,
 }
@@ -100,27 +114,59 @@ impl Connection {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Connects to `host:port`.
+    /// Connects to `host:port`, and logs in if the options have a SASL mechanism.
     pub async fn connect_with(addr: &str, options: ConnectionOptions) -> Result<Self, ClientError> {
-        let failed = |kind, message| ClientError::Connect {
-            addr: addr.to_owned(),
-            kind,
-            message,
-        };
-        let connecting = tokio::time::timeout(options.connect_timeout, net::connect(addr));
-        let stream = match connecting.await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(failed(error.kind(), error.to_string())),
-            Err(_) => {
-                let message = format!("timed out after {:?}", options.connect_timeout);
-                return Err(failed(std::io::ErrorKind::TimedOut, message));
+        let (limit, sasl) = (options.connect_timeout, options.security.sasl.clone());
+        let opened = timeout(limit, Self::open(addr, options)).await;
+        let opened = opened.unwrap_or_else(|_| {
+            let message = format!("timed out after {limit:?}");
+            Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
+        });
+        let connection = opened.map_err(|error| {
+            let addr = addr.to_owned();
+            match tls::cause(&error) {
+                Some(error) => ClientError::Security { addr, error },
+                None => ClientError::Connect {
+                    addr,
+                    kind: error.kind(),
+                    message: error.to_string(),
+                },
             }
-        };
+        })?;
+        if let Some(sasl) = sasl {
+            Box::pin(connection.log_in(sasl)).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn open(addr: &str, options: ConnectionOptions) -> std::io::Result<Self> {
+        let stream = net::connect(addr).await?;
+        if let Some(config) = options.security.tls.clone() {
+            let stream = Box::pin(tls::connect(&config, addr, stream)).await?;
+            return Ok(Self::over(addr, options, stream));
+        }
         let (reader, writer) = stream.into_split();
         Ok(Self::start(addr, options, reader, writer))
     }
 
-    /// Speaks over any stream; `addr` is only for messages.
+    async fn log_in(&self, sasl: Sasl) -> Result<(), ClientError> {
+        let shared = Arc::clone(&self.0.shared);
+        self.negotiate().await?;
+        let version = self.pick(ApiKey::SaslAuthenticate);
+        let session = Session {
+            version: version.map_err(|_| shared.insecure(SecurityError::SaslNotEnabled))?,
+            shared: Arc::clone(&shared),
+            sasl,
+        };
+        if let Some(lifetime) = session.log_in().await? {
+            let on_panic = move || shared.close("internal client error".into());
+            let renewal = task::spawn_isolated(session.renew(lifetime), on_panic);
+            self.0.renewal.get_or_init(|| renewal);
+        }
+        Ok(())
+    }
+
+    /// Speaks over any stream, without TLS or a login; `addr` is only for messages.
     pub fn over<S>(addr: &str, options: ConnectionOptions, stream: S) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
@@ -143,21 +189,32 @@ impl Connection {
                 next_id: 0,
                 pending: BTreeMap::new(),
                 outgoing: Some(outgoing),
+                held: None,
                 failure: None,
                 ranges: None,
             }),
         });
         let (running, panicked) = (Arc::clone(&shared), Arc::clone(&shared));
         let work = async move {
-            let reason = tokio::select! {
-                reason = io::read(reader, &running) => reason,
-                reason = io::write(writer, queue) => reason,
+            let mut reading = pin!(io::read(reader, &running));
+            let error = tokio::select! {
+                error = &mut reading => error,
+                // A broker that rejects a certificate closes the socket after its TLS alert, so a write
+                // may fail while the reason is still unread.
+                reason = io::write(writer, queue) => match timeout(Duration::ZERO, &mut reading).await {
+                    Ok(error @ ClientError::Security { .. }) => error,
+                    _ => running.closed(reason),
+                },
             };
-            running.close(reason);
+            running.fail(&error);
         };
         let task =
             task::spawn_isolated(work, move || panicked.close("internal client error".into()));
-        Self(Arc::new(Inner { shared, task }))
+        Self(Arc::new(Inner {
+            shared,
+            task,
+            renewal: OnceLock::new(),
+        }))
     }
 
     /// The node's address as it was given.
@@ -205,29 +262,13 @@ impl Connection {
         request: &R,
         version: i16,
     ) -> impl Future<Output = Result<Bytes, ClientError>> + Send + 'static + use<R> {
-        let (sender, receiver) = oneshot::channel();
-        let sent = self.0.shared.enqueue(request, version, Some(sender));
-        let after = self.0.shared.options.request_timeout;
-        let answer = tokio::time::timeout(after, receiver);
-        // Held until the answer is there.
+        let response = self.0.shared.send(request, version);
+        // Held until the response is there.
         let connection = self.clone();
         async move {
-            sent?;
-            let shared = &connection.0.shared;
-            match answer.await {
-                Ok(Ok(result)) => result,
-                // Only a runtime that shuts down drops a sender silently.
-                Ok(Err(_)) => Err(shared.closed("the client is shutting down".into())),
-                Err(_) => {
-                    let error = ClientError::TimedOut {
-                        addr: shared.addr.clone(),
-                        api: R::KEY,
-                        after,
-                    };
-                    shared.close(format!("a {} request timed out", R::KEY));
-                    Err(error)
-                }
-            }
+            let response = response.await;
+            drop(connection);
+            response
         }
     }
 
@@ -294,9 +335,58 @@ impl Shared {
         if let Some(answer) = answer {
             state.pending.insert(id, answer);
         }
+        if let Some(held) = &mut state.held
+            && !matches!(R::KEY, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+        {
+            held.push(frame);
+            return Ok(());
+        }
         // The other end lives until `outgoing` is taken.
         let _ = state.outgoing.as_ref().map(|queue| queue.send(frame));
         Ok(())
+    }
+
+    /// Sends a request now; the future gives the bytes of its response.
+    fn send<R: Request>(
+        self: &Arc<Self>,
+        request: &R,
+        version: i16,
+    ) -> impl Future<Output = Result<Bytes, ClientError>> + Send + 'static + use<R> {
+        let (sender, receiver) = oneshot::channel();
+        let sent = self.enqueue(request, version, Some(sender));
+        let after = self.options.request_timeout;
+        let answer = timeout(after, receiver);
+        let (shared, api) = (Arc::clone(self), R::KEY);
+        async move {
+            sent?;
+            match answer.await {
+                Ok(Ok(result)) => result,
+                // Only a runtime that shuts down drops a sender silently.
+                Ok(Err(_)) => Err(shared.closed("the client is shutting down".into())),
+                Err(_) => {
+                    shared.close(format!("a {api} request timed out"));
+                    let addr = shared.addr.clone();
+                    Err(ClientError::TimedOut { addr, api, after })
+                }
+            }
+        }
+    }
+
+    /// Holds back all requests but those of SASL until [`Self::release`].
+    fn hold(&self) {
+        self.lock().held = Some(Vec::new());
+    }
+
+    fn release(&self) {
+        let mut state = self.lock();
+        for frame in state.held.take().into_iter().flatten() {
+            let _ = state.outgoing.as_ref().map(|queue| queue.send(frame));
+        }
+    }
+
+    fn insecure(&self, error: SecurityError) -> ClientError {
+        let addr = self.addr.clone();
+        ClientError::Security { addr, error }
     }
 
     /// Whoever waits for the answer with this id.
@@ -311,13 +401,17 @@ impl Shared {
         }
     }
 
-    /// Ends the connection; everyone who waits learns why. Only the first reason counts.
     fn close(&self, reason: String) {
-        let error = self.closed(reason);
+        self.fail(&self.closed(reason));
+    }
+
+    /// Ends the connection and fails all pending requests. Later requests get the first error.
+    fn fail(&self, error: &ClientError) {
         let pending = {
             let mut state = self.lock();
             // Without a queue the writer ends, and the task and the socket with it.
             state.outgoing = None;
+            state.held = None;
             state.failure.get_or_insert_with(|| error.clone());
             std::mem::take(&mut state.pending)
         };

@@ -12,6 +12,8 @@ use std::time::Duration;
 use chronik_protocol::{ApiKey, BatchError, DecodeError, EncodeError};
 use chronik_types::{ErrorCode, Offset, PartitionId};
 
+use crate::SecurityError;
+
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClientError {
@@ -25,6 +27,13 @@ pub enum ClientError {
         kind: io::ErrorKind,
         /// The system's words.
         message: String,
+    },
+    /// TLS or the login failed because of the settings of one side.
+    Security {
+        /// The broker's address.
+        addr: String,
+        /// The mismatch.
+        error: SecurityError,
     },
     /// The connection ended before the answer.
     Closed {
@@ -178,6 +187,7 @@ impl ClientError {
             | Self::NoLeader { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
             Self::Options(_)
+            | Self::Security { .. }
             | Self::Version { .. }
             | Self::Encode { .. }
             | Self::Malformed { .. }
@@ -210,6 +220,7 @@ impl ClientError {
             Self::GaveUp { last, .. } => last.outcome_unknown(),
             Self::Options(_)
             | Self::Connect { .. }
+            | Self::Security { .. }
             | Self::Version { .. }
             | Self::Encode { .. }
             | Self::UnknownTopic(_)
@@ -228,6 +239,7 @@ impl fmt::Display for ClientError {
         match self {
             Self::Options(what) => f.write_str(what),
             Self::Connect { addr, message, .. } => write!(f, "cannot connect to {addr}: {message}"),
+            Self::Security { addr, error } => write!(f, "cannot connect to {addr}: {error}"),
             Self::Closed { addr, reason } => write!(f, "connection to {addr} closed: {reason}"),
             Self::TimedOut { addr, api, after } => {
                 write!(f, "{api} request to {addr} timed out after {after:?}")

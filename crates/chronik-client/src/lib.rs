@@ -2,9 +2,9 @@
 //!
 //! [`Connection`] speaks to one node, [`Client`] to a cluster; [`Producer`] and [`Fetcher`] write
 //! and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
-//! under simulation, and nothing here depends on hash order or on a random number.
+//! under simulation, and nothing here depends on hash order, or on a random number outside TLS and SCRAM.
 //! Keeps I14 towards the server: frames, arrays and uncompressed batches are bounded.
-//! Absent: consumer groups, transactions, TLS and SASL.
+//! Absent: consumer groups and transactions.
 
 mod backoff;
 mod client;
@@ -16,7 +16,9 @@ mod fetcher;
 mod metadata;
 mod pool;
 mod producer;
+mod security;
 
+pub use client::{AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials};
 pub use client::{
     Client, ClientOptions, CompactionProgress, CompactionState, ConfigChange, ConfigEntry,
     ConfigSource, ConfigTarget, CreatedTopic, DescribedGroup, Election, GroupEvent, GroupMember,
@@ -36,3 +38,4 @@ pub use producer::{
     Acks, Delivered, Delivery, Producer, ProducerOptions, ProducerRecord, SendError,
     partition_for_key,
 };
+pub use security::{Sasl, ScramMechanism, Secret, Security, SecurityError};

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use chronik_client::{
     Client, ClientError, ClientOptions, Connection, ConnectionOptions, IfMissing, Producer,
-    ProducerOptions, Stop,
+    ProducerOptions, Security, Stop,
 };
-use chronik_types::{ErrorCode, Offset};
+use chronik_types::{ErrorCode, Offset, SecurityProtocol};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -52,6 +52,8 @@ pub struct Options {
     pub consumers: u32,
     /// How long each step after the duration may take.
     pub recovery_timeout: Duration,
+    /// TLS and the login of every connection.
+    pub security: Security,
 }
 
 impl Options {
@@ -102,6 +104,7 @@ impl Run {
         let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
         let client = self.connect().await?;
         self.check_api_versions(&client).await?;
+        self.check_group_access(&client).await?;
         let members = self.start_members(&stop_members).await?;
         let writers = self.start_writers(&stop_writers).await?;
         let _ = timeout(self.options.duration, end_early).await;
@@ -126,11 +129,12 @@ impl Run {
         Ok(())
     }
 
-    fn connection_options() -> ConnectionOptions {
+    fn connection_options(&self) -> ConnectionOptions {
         ConnectionOptions {
             client_id: "chronik-verify".to_owned(),
             connect_timeout: Duration::from_secs(3),
             request_timeout: REQUEST_TIMEOUT,
+            security: self.options.security.clone(),
             ..ConnectionOptions::default()
         }
     }
@@ -142,7 +146,7 @@ impl Run {
 
     async fn connect(&self) -> Result<Client, ClientError> {
         let options = ClientOptions {
-            connection: Self::connection_options(),
+            connection: self.connection_options(),
             patience: self.patience(),
             unknown_topic_patience: self.options.recovery_timeout,
             backoff_max: Duration::from_millis(250),
@@ -158,7 +162,7 @@ impl Run {
             return Ok(());
         }
         for address in &self.addresses {
-            let connected = Connection::connect_with(address, Self::connection_options()).await;
+            let connected = Connection::connect_with(address, self.connection_options()).await;
             let Ok(connection) = connected else { continue };
             connection.negotiate().await?;
             for (api, version) in API_VERSIONS {
@@ -169,6 +173,15 @@ impl Run {
                 }
             }
             break;
+        }
+        Ok(())
+    }
+
+    /// A member that is denied its group would count as an anomaly of the cluster.
+    async fn check_group_access(&self, client: &Client) -> Result<(), ClientError> {
+        let is_secured = self.options.security.protocol() != SecurityProtocol::Plaintext;
+        for group in self.groups.iter().filter(|_| is_secured) {
+            client.group_offsets(group.name()).await?;
         }
         Ok(())
     }
@@ -222,6 +235,7 @@ impl Run {
                 members.spawn(run_member(
                     group,
                     addresses,
+                    self.connection_options(),
                     consumer,
                     lifetime,
                     stop.subscribe(),
@@ -274,6 +288,7 @@ impl Run {
         let client = loop {
             match self.connect().await {
                 Ok(client) => break client,
+                Err(error @ ClientError::Security { .. }) => return Err(error.to_string()),
                 Err(_) => sleep(COMMIT_INTERVAL).await,
             }
         };
@@ -335,12 +350,13 @@ impl Run {
 async fn run_member(
     group: Arc<Group>,
     addresses: Vec<String>,
+    options: ConnectionOptions,
     consumer: Consumer,
     lifetime: Duration,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
-        let options = Run::connection_options();
+        let options = options.clone();
         let member = Member::start_consuming(&group, addresses.clone(), options, consumer.clone());
         let is_stopped = timeout(lifetime, stop.wait_for(|stop| *stop)).await.is_ok();
         // A member records its own failure.

@@ -1,9 +1,11 @@
 //! The command line: one file per command, settings from the one table.
 
+mod acl;
 mod bench;
 mod cluster;
 mod completions;
 mod config;
+mod connection;
 mod consume;
 mod format;
 mod given;
@@ -12,6 +14,8 @@ mod load_test;
 mod log;
 mod output;
 mod produce;
+mod profile;
+mod quota;
 mod record_json;
 #[cfg(test)]
 mod reference;
@@ -19,6 +23,7 @@ mod start;
 mod time;
 mod tls;
 mod topic;
+mod user;
 mod verify;
 
 use std::ffi::OsString;
@@ -77,7 +82,7 @@ const fn const_format_version() -> &'static str {
 
 /// The whole command line, also for completions.
 pub(crate) fn command() -> Command {
-    Command::new("chronik")
+    let command = Command::new("chronik")
         .about(ABOUT)
         .version(version())
         .after_help(EXIT_CODES)
@@ -89,12 +94,17 @@ pub(crate) fn command() -> Command {
         .subcommand(consume::command())
         .subcommand(group::command())
         .subcommand(cluster::command())
+        .subcommand(user::command())
+        .subcommand(acl::command())
+        .subcommand(quota::command())
+        .subcommand(profile::command())
         .subcommand(log::command())
         .subcommand(config::command())
         .subcommand(tls::command())
         .subcommand(bench::command())
         .subcommand(verify::command())
-        .subcommand(completions::command())
+        .subcommand(completions::command());
+    connection::with_options(command)
 }
 
 /// Parses and runs; every error is one line on standard error.
@@ -133,6 +143,10 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         Some(("consume", args)) => consume::run(args),
         Some(("group", args)) => group::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
+        Some(("user", args)) => user::run(args),
+        Some(("acl", args)) => acl::run(args),
+        Some(("quota", args)) => quota::run(args),
+        Some(("profile", args)) => profile::run(args),
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args),
         Some(("tls", args)) => tls::run(args),

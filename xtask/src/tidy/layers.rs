@@ -80,6 +80,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "chronik-bench",
             "chronik-types",
+            "chronik-controller",
             "chronik-protocol",
             "chronik-io",
             "chronik-log",

@@ -2,43 +2,69 @@
 //!
 //! Keeps I14: memory grows with the bytes that came, never with the size that was announced.
 
+use std::io::ErrorKind;
+
 use bytes::{Bytes, BytesMut};
 use chronik_protocol::Rope;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use super::Shared;
+use crate::security::tls;
+use crate::{ClientError, SecurityError};
 
 /// What is reserved for a frame before any of it has come.
 const RESERVED_MAX: usize = 1 << 20;
 
-/// Reads answers and hands each to whoever waits for it.
-pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) -> String {
+/// The first bytes of a TLS alert record: its content type and major version.
+const TLS_ALERT: [u8; 2] = [21, 3];
+
+/// Reads responses and passes each to its caller.
+pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) -> ClientError {
+    let mut is_first = true;
     loop {
-        let frame = match frame(&mut reader, shared.options.frame_max).await {
+        let frame = match frame(&mut reader, shared, is_first).await {
             Ok(frame) => frame,
-            Err(reason) => return reason,
+            Err(error) => return error,
         };
+        is_first = false;
         let Some(id) = frame.first_chunk::<4>() else {
-            return format!("truncated response of {} bytes", frame.len());
+            return shared.closed(format!("truncated response of {} bytes", frame.len()));
         };
         let id = i32::from_be_bytes(*id);
         match shared.take(id) {
-            // A caller that went away leaves its answer to nobody.
+            // The caller may have dropped its future.
             Some(answer) => drop(answer.send(Ok(frame))),
-            None => return format!("response with unknown correlation ID {id}"),
+            None => return shared.closed(format!("response with unknown correlation ID {id}")),
         }
     }
 }
 
-async fn frame(reader: &mut (impl AsyncRead + Unpin), max: usize) -> Result<Bytes, String> {
-    let size = match reader.read_i32().await {
-        Ok(size) => size,
-        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-            return Err("the broker disconnected".into());
+/// Only the first response can show that the TLS settings of the two sides do not match.
+async fn frame(
+    reader: &mut (impl AsyncRead + Unpin),
+    shared: &Shared,
+    is_first: bool,
+) -> Result<Bytes, ClientError> {
+    let size = reader.read_i32().await.map_err(|error| {
+        match (tls::cause(&error).filter(|_| is_first), error.kind()) {
+            (Some(cause), _) => shared.insecure(cause),
+            (None, ErrorKind::UnexpectedEof) => shared.closed("the broker disconnected".into()),
+            (None, _) => shared.closed(error.to_string()),
         }
-        Err(error) => return Err(error.to_string()),
-    };
+    })?;
+    if is_first && size.to_be_bytes().starts_with(&TLS_ALERT) {
+        return Err(shared.insecure(SecurityError::TlsRequired));
+    }
+    let body = body(reader, size, shared.options.frame_max).await;
+    body.map_err(|reason| shared.closed(reason))
+}
+
+async fn body(
+    reader: &mut (impl AsyncRead + Unpin),
+    size: i32,
+    max: usize,
+) -> Result<Bytes, String> {
     let size = usize::try_from(size)
         .ok()
         .filter(|size| *size <= max)

@@ -2,7 +2,10 @@
 
 use bytes::BytesMut;
 use chronik_protocol::generated::api_versions_response::ApiVersion;
-use chronik_protocol::generated::{ApiVersionsResponse, MetadataRequest, MetadataResponse};
+use chronik_protocol::generated::{
+    ApiVersionsResponse, MetadataRequest, MetadataResponse, SaslAuthenticateResponse,
+    SaslHandshakeResponse,
+};
 use chronik_protocol::{RequestFrame, Response, decode_request_header, encode_response};
 use chronik_types::ErrorCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -192,4 +195,85 @@ async fn connecting_to_nobody_says_so() {
     };
     assert_eq!(addr, "127.0.0.1:1");
     assert_eq!(kind, std::io::ErrorKind::ConnectionRefused);
+}
+
+impl Peer {
+    /// Serves one PLAIN login, up to the response that ends it.
+    async fn read_login(&mut self) -> i32 {
+        let handshake = self.read().await;
+        assert_eq!(handshake.api_key, ApiKey::SaslHandshake);
+        let accepted = SaslHandshakeResponse::default();
+        self.answer(handshake.correlation_id, 1, &accepted).await;
+        let authenticate = self.read().await;
+        assert_eq!(authenticate.api_key, ApiKey::SaslAuthenticate);
+        authenticate.correlation_id
+    }
+
+    async fn end_login(&mut self, id: i32, code: ErrorCode) {
+        let response = SaslAuthenticateResponse {
+            error_code: code.code(),
+            session_lifetime_ms: 4000,
+            ..SaslAuthenticateResponse::default()
+        };
+        self.answer(id, 2, &response).await;
+    }
+}
+
+/// A connection whose login ends with `code`, and with a session of 4 s.
+async fn logged_in(code: ErrorCode) -> (Result<Connection, ClientError>, Peer) {
+    let (connection, mut peer) = pair();
+    let sasl = Sasl::Plain {
+        user: "alice".into(),
+        password: crate::Secret::new("hunter2"),
+    };
+    assert!(!format!("{sasl:?}").contains("hunter2"));
+    let broker = async {
+        let request = peer.read().await;
+        let versions = ApiVersionsResponse {
+            api_keys: vec![ApiVersion {
+                api_key: ApiKey::SaslAuthenticate.code(),
+                min_version: 0,
+                max_version: 2,
+            }],
+            ..ApiVersionsResponse::default()
+        };
+        peer.answer(request.correlation_id, request.version, &versions)
+            .await;
+        let id = peer.read_login().await;
+        peer.end_login(id, code).await;
+    };
+    let (result, ()) = tokio::join!(connection.log_in(sasl), broker);
+    (result.map(|()| connection), peer)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_is_renewed_in_time_and_other_requests_wait_for_that() {
+    let (connection, mut peer) = logged_in(ErrorCode::None).await;
+    let connection = connection.unwrap();
+    for _ in 0..2 {
+        let renewal = timeout(Duration::from_millis(3900), peer.read_login());
+        let id = renewal.await.unwrap();
+        let response = connection.send(&MetadataRequest::default(), 12);
+        let early = timeout(Duration::from_millis(100), peer.read());
+        assert!(early.await.is_err());
+        peer.end_login(id, ErrorCode::None).await;
+        let request = peer.read().await;
+        peer.answer(request.correlation_id, 12, &named(7)).await;
+        assert_eq!(response.await.unwrap().controller_id, 7);
+    }
+    let id = peer.read_login().await;
+    let response = connection.send(&MetadataRequest::default(), 12);
+    peer.end_login(id, ErrorCode::SaslAuthenticationFailed)
+        .await;
+    let error = response.await.unwrap_err().to_string();
+    assert!(error.contains("re-authentication failed"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_login_is_not_retriable() {
+    let (connection, _peer) = logged_in(ErrorCode::SaslAuthenticationFailed).await;
+    let error = connection.unwrap_err();
+    assert!(!error.is_retriable());
+    let text = error.to_string();
+    assert!(text.contains("PLAIN login of alice was rejected"), "{text}");
 }

@@ -69,6 +69,7 @@ impl Fetcher {
         for (addr, asked) in nodes {
             let connection = match self.pool.get(&addr).await {
                 Ok(connection) => connection,
+                Err(error @ ClientError::Security { .. }) => return Err(error),
                 // The others are read meanwhile. The metadata must be refreshed, or a stopped
                 // broker would remain the leader for as long as their fetches succeed.
                 Err(_) if !self.flights.is_empty() => {

@@ -79,12 +79,11 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     os::raise_open_files();
     os::keep_free_memory();
     cluster::run(async {
-        let signals = Signals::install()?;
         let mut report = match fault_after {
             Some(after) if !args.contains_id("command") => {
-                on_local_cluster(args, &options, after, &signals).await?
+                on_local_cluster(args, &options, after, &Signals::install()?).await?
             }
-            _ => on_cluster(args, &options, fault_after, &signals).await?,
+            _ => on_cluster(args, &options, fault_after).await?,
         };
         report.bench_version = super::version().to_owned();
         let written = html.map_or(Ok(()), |file| file.write(&report.to_html()));
@@ -98,12 +97,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 
 /// Checks the options of `failover`; returns the time of its fault.
 fn fault_after(args: &ArgMatches) -> Result<Duration, Failure> {
+    let mut naming_a_cluster = ["bootstrap", "profile", "command-config"].into_iter();
     if !args.contains_id("command")
-        && args.value_source("bootstrap") == Some(ValueSource::CommandLine)
+        && let Some(flag) =
+            naming_a_cluster.find(|flag| args.value_source(flag) == Some(ValueSource::CommandLine))
     {
-        return Err(usage(
-            "failover with --bootstrap needs --command, which causes the fault; without both, it starts a local cluster",
-        ));
+        return Err(usage(format!(
+            "failover with --{flag} needs --command, which causes the fault; without both, it starts a local cluster",
+        )));
     }
     let duration: Duration = value(args, "duration");
     match args.get_one::<Duration>("fault-after") {
@@ -119,10 +120,12 @@ async fn on_cluster(
     args: &ArgMatches,
     options: &Options,
     fault_after: Option<Duration>,
-    signals: &Signals,
 ) -> Result<Report, Failure> {
+    // Ctrl-C at the password prompt must still end the process.
+    let target = cluster::target(args)?;
+    let signals = &Signals::install()?;
     let client = signals
-        .unless(1, cluster::connect_with(args, options.client()))
+        .unless(1, cluster::connect_to(&target, options.client()))
         .await?;
     let topic = new_topic(args, &client);
     let fault = fault_after

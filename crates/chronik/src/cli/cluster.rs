@@ -1,7 +1,7 @@
 //! `chronik cluster`, and what all commands that talk to a cluster share: `--bootstrap`, connecting,
 //! and errors in words that say what to do.
 //!
-//! Absent: TLS and passwords; and any retry beyond the client's own.
+//! Absent: any retry beyond the client's own.
 
 mod address;
 mod can_restart;
@@ -26,6 +26,8 @@ use chronik_server::settings::nearest;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 
+use super::connection::{Target, advice};
+use super::load_test::flag;
 use super::{Failure, Outcome};
 
 /// The commands about the cluster itself.
@@ -44,17 +46,18 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run_command(args: &ArgMatches) -> Outcome {
-    match args.subcommand() {
-        Some(("status", args)) => run(status::run(args, &address::find(args)?)),
-        Some(("elect-leaders", args)) => run(elect_leaders::run(args, &address::find(args)?)),
-        Some(("recover", args)) => run(recover::run(args, &address::find(args)?)),
-        Some(("rebalance", args)) => run(moves::rebalance(args, &address::find(args)?)),
-        Some(("reassign", args)) => run(moves::reassign(args, &address::find(args)?)),
-        Some(("moves", args)) => run(moves::moves(args, &address::find(args)?)),
-        Some(("can-restart", args)) => run(can_restart::run(args, &address::find(args)?)),
-        Some(("upgrade", args)) => run(upgrade::run(args, &address::find(args)?)),
-        Some((name, args)) => run(nodes::run(name, args, &address::find(args)?)),
-        None => unreachable!("clap requires one of the subcommands"),
+    let (name, args) = args.subcommand().expect("clap requires a subcommand");
+    let target = Target::resolve(args, || address::find(args))?;
+    match name {
+        "status" => run(status::run(args, &target)),
+        "elect-leaders" => run(elect_leaders::run(args, &target)),
+        "recover" => run(recover::run(args, &target)),
+        "rebalance" => run(moves::rebalance(args, &target)),
+        "reassign" => run(moves::reassign(args, &target)),
+        "moves" => run(moves::moves(args, &target)),
+        "can-restart" => run(can_restart::run(args, &target)),
+        "upgrade" => run(upgrade::run(args, &target)),
+        name => run(nodes::run(name, args, &target)),
     }
 }
 
@@ -62,6 +65,11 @@ pub(super) fn run_command(args: &ArgMatches) -> Outcome {
 /// node listens that was told nothing.
 pub(super) fn bootstrap() -> Arg {
     address::bootstrap().default_value(address::DEFAULT)
+}
+
+/// Adds `--json` and `--bootstrap`.
+pub(super) fn with_json_and_bootstrap(command: Command) -> Command {
+    command.args([flag("json", "Print one line of JSON"), bootstrap()])
 }
 
 /// Runs a command that talks to a cluster.
@@ -84,21 +92,18 @@ where
     outcome
 }
 
-/// Connects to the cluster of `--bootstrap`.
-pub(super) async fn connect(args: &ArgMatches) -> Result<Client, Failure> {
-    connect_to(&address::named(args), ClientOptions::default()).await
+/// The cluster of `--bootstrap` and the other connection options. It may prompt for a password.
+pub(super) fn target(args: &ArgMatches) -> Result<Target, Failure> {
+    Target::resolve(args, || Ok(address::named(args)))
 }
 
-/// As [`connect`], with these options.
-pub(super) async fn connect_with(
-    args: &ArgMatches,
-    options: ClientOptions,
-) -> Result<Client, Failure> {
-    connect_to(&address::named(args), options).await
+/// Connects to the cluster of [`target`].
+pub(super) async fn connect(args: &ArgMatches) -> Result<Client, Failure> {
+    connect_to(&target(args)?, ClientOptions::default()).await
 }
 
 /// As [`connect`], with a client whose requests and retries end within `limit`.
-pub(super) async fn connect_within(args: &ArgMatches, limit: Duration) -> Result<Client, Failure> {
+pub(super) async fn connect_within(target: &Target, limit: Duration) -> Result<Client, Failure> {
     let mut options = ClientOptions {
         patience: limit,
         ..ClientOptions::default()
@@ -107,12 +112,13 @@ pub(super) async fn connect_within(args: &ArgMatches, limit: Duration) -> Result
     connection.request_timeout = connection.request_timeout.min(limit);
     // An address that does not respond leaves time for the next.
     connection.connect_timeout = connection.connect_timeout.min(limit / 2);
-    connect_to(&address::named(args), options).await
+    connect_to(target, options).await
 }
 
-async fn connect_to(addresses: &[String], options: ClientOptions) -> Result<Client, Failure> {
-    let connected = Client::connect_with(addresses, options).await;
-    connected.map_err(|error| explain_at(addresses, &error))
+/// As [`connect`], with these options.
+pub(super) async fn connect_to(target: &Target, options: ClientOptions) -> Result<Client, Failure> {
+    let connected = target.connect(options).await;
+    connected.map_err(|error| explain_at(&target.addresses, &error))
 }
 
 /// As [`explain`], for a question that any of the addresses may answer: if none can be reached, all are
@@ -172,6 +178,9 @@ fn missing_topic(error: &ClientError) -> Option<&str> {
 
 /// As [`explain`], the words alone.
 pub(super) fn words(error: &ClientError) -> String {
+    if let Some(text) = advice::explain(error) {
+        return text;
+    }
     if let Some(topic) = missing_topic(error) {
         return format!(
             "topic {topic} does not exist: create it with `chronik topic create {topic}`"

@@ -8,9 +8,10 @@ use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
+use clap::ArgMatches;
 use comfy_table::{CellAlignment, Table, presets};
 
-use super::Failure;
+use super::{Failure, Outcome};
 
 /// Standard output.
 pub(super) struct Output(BufWriter<Stdout>);
@@ -43,6 +44,16 @@ impl Output {
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         check(self.0.flush())
     }
+}
+
+/// Prints the whole result of a command that has `--json`.
+pub(super) fn result(args: &ArgMatches, json: &serde_json::Value, text: &str) -> Outcome {
+    let mut out = Output::new();
+    match args.get_flag("json") {
+        true => out.json(json)?,
+        false => out.line(text)?,
+    }
+    out.flush()
 }
 
 /// Writes to standard error. If that is closed, there is nowhere left to report it.

@@ -222,8 +222,9 @@ impl Summary {
 async fn produce(args: &ArgMatches) -> Outcome {
     let options = options(args);
     let limit = options.delivery_timeout.max(ATTEMPT_MIN);
+    let target = cluster::target(args)?;
     let connect = async {
-        let client = cluster::connect_within(args, limit).await?;
+        let client = cluster::connect_within(&target, limit).await?;
         Producer::new(client, options)
             .await
             .map_err(cluster::explain)

@@ -24,6 +24,9 @@ A flag takes precedence over its variable.
 | Variable | Description |
 |---|---|
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
+| `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN` | The password of `--sasl-username`, and an OAuth access token. |
+| `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a PKCS#12 `--tls-ca`. |
+| `CHRONIK_NEW_PASSWORD` | The password for `chronik user create` and `set-password`. |
 | `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |
 | other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). Unknown ones are ignored, with a warning for a likely typo. |
 | `KAFKA_*` | Node settings as in Kafka's container image, below `CHRONIK_*`; see [operations.md](operations.md#using-a-kafka-configuration). |
@@ -41,10 +44,29 @@ fn page() -> String {
     }
     let exit_codes = super::EXIT_CODES.trim_start_matches("Exit codes:\n");
     text += &format!("\n## Exit codes\n\n```text\n{exit_codes}\n```\n{ENVIRONMENT}");
+    text += &connection_options(&commands);
     for (path, command) in &commands {
         text += &section(path, command);
     }
     text
+}
+
+fn is_connection_option(arg: &Arg) -> bool {
+    arg.get_help_heading() == Some(super::connection::HEADING)
+}
+
+fn connection_options(commands: &[(String, &Command)]) -> String {
+    let found = commands.iter().find(|(path, _)| path == "chronik produce");
+    let args = found.unwrap().1.get_arguments();
+    let rows: String = args
+        .filter(|arg| is_connection_option(arg))
+        .map(row)
+        .collect();
+    format!(
+        "\n## Connection options\n\nEvery command with `--bootstrap` accepts these; see \
+         [Connecting to a secured cluster](security/clients.md).\n\n\
+         | Argument | Default | Variable | Description |\n|---|---|---|---|\n{rows}"
+    )
 }
 
 /// The commands that can be run, each with its full name.
@@ -66,6 +88,7 @@ fn section(path: &str, command: &Command) -> String {
     let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
     // `config check` has all flags of node settings, which are listed under `chronik start`.
     let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
+    let args = args.filter(|arg| !is_connection_option(arg));
     let (repeated, listed): (Vec<_>, Vec<_>) =
         args.partition(|arg| setting(arg).is_some() && path == "chronik config check");
     if !listed.is_empty() {

@@ -9,6 +9,7 @@ use chronik_verify::run::{Options, Run, Status, Verdict};
 use chronik_verify::{History, TemporaryTopic};
 use clap::{ArgMatches, Command, value_parser};
 
+use super::connection::Target;
 use super::load_test::{
     self, ProgressLine, ResultFile, Signals, failure, flag, option, positive_duration, usage, value,
 };
@@ -58,6 +59,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let target = cluster::target(args)?;
     let options = Options {
         duration: value(args, "duration"),
         rate: value(args, "rate"),
@@ -65,6 +67,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         groups: value(args, "groups"),
         consumers: value(args, "consumers"),
         recovery_timeout: value(args, "recovery-timeout"),
+        security: target.security.clone(),
     };
     let per_second = f64::from(options.rate) * f64::from(options.groups + 2)
         + f64::from(options.groups * Options::COMMITS_PER_SECOND)
@@ -77,7 +80,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     let history_file = ResultFile::open(args, "history")?;
     os::raise_open_files();
     cluster::run(async {
-        let (verdict, history) = Box::pin(verify(args, options)).await?;
+        let (verdict, history) = Box::pin(verify(args, &target, options)).await?;
         let written = history_file.map_or(Ok(()), |file| file.write(&history.to_json_lines()));
         let mut out = Output::new();
         match args.get_flag("json") {
@@ -94,10 +97,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-async fn verify(args: &ArgMatches, options: Options) -> Result<(Verdict, History), Failure> {
+async fn verify(
+    args: &ArgMatches,
+    target: &Target,
+    options: Options,
+) -> Result<(Verdict, History), Failure> {
     let signals = Signals::install()?;
     let client = signals
-        .unless(1, cluster::connect_with(args, ClientOptions::default()))
+        .unless(1, cluster::connect_to(target, ClientOptions::default()))
         .await?;
     let topic = TemporaryTopic::new(&client, "chronik-verify", &load_test::topic_options(args));
     let addresses = client

@@ -26,6 +26,7 @@ mod readme;
 mod retention;
 mod sample;
 mod sasl;
+mod secured_commands;
 mod small_volumes;
 mod stalls;
 mod stop;

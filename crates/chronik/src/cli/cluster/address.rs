@@ -1,13 +1,16 @@
 //! Where a command finds the cluster.
 //!
-//! `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, that before a node's file, and that before the default.
+//! `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, that before a profile, that before a node's file, and that before the default.
 //! An empty address is an error: it is usually an unset shell variable, which does not mean this machine.
 //! Absent: ports that the system chose, which only the node's log tells.
+
+use std::convert::Infallible;
 
 use chronik_io::ExitCode;
 use chronik_server::settings::{Endpoint, NodeConfig};
 use clap::{Arg, ArgMatches};
 
+use super::super::connection::settings::without_listener_name;
 use super::super::{Failure, given};
 
 /// Where a node listens by default.
@@ -22,21 +25,8 @@ pub(super) fn bootstrap() -> Arg {
         .value_name("HOST:PORT,...")
         .env("CHRONIK_BOOTSTRAP")
         .value_delimiter(',')
-        .value_parser(parse_address)
+        .value_parser(|text: &str| Ok::<_, Infallible>(without_listener_name(text)))
         .help("Bootstrap servers; one reachable broker is enough")
-}
-
-/// Takes off the listener name that Kafka's settings and clients allow before an address.
-fn parse_address(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let Some((name, address)) = text.split_once("://") else {
-        return Ok(text.to_owned());
-    };
-    let mut secured = Endpoint::SECURED_NAMES.iter();
-    match secured.any(|secured| secured.eq_ignore_ascii_case(name)) {
-        true => Err("TLS and SASL are not supported yet".to_owned()),
-        false => Ok(address.trim_end_matches('/').to_owned()),
-    }
 }
 
 /// The options that [`find`] reads.
@@ -148,6 +138,6 @@ mod tests {
         assert_eq!(parse(&[]).unwrap(), [DEFAULT]);
         let named = parse(&["--bootstrap", "PLAINTEXT://a:1, b:2,kafka://[::1]:3/"]);
         assert_eq!(named.unwrap(), ["a:1", "b:2", "[::1]:3"]);
-        assert!(parse(&["--bootstrap", "sasl_ssl://a:1"]).is_err());
+        assert_eq!(parse(&["--bootstrap", "sasl_ssl://a:1"]).unwrap(), ["a:1"]);
     }
 }

@@ -9,11 +9,12 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::super::connection::{Target, advice};
 use super::super::output::{Output, node_ids};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::operate::{self, json_flag, node_arg};
-use super::{address, connect_to};
+use super::{address, explain_at};
 
 const POLL: Duration = Duration::from_millis(250);
 
@@ -47,16 +48,21 @@ struct Readiness {
     is_caught_up: Option<bool>,
 }
 
-pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let node = operate::node(args);
     let patience = args.get_one::<Duration>("wait").copied();
     let patience = patience.unwrap_or_default();
     let started = Instant::now();
     let client = loop {
         // The only bootstrap server may be the node that was restarted last.
-        match connect_to(addresses, ClientOptions::default()).await {
-            Err(_) if started.elapsed() + POLL < patience => tokio::time::sleep(POLL).await,
-            connected => break connected?,
+        match target.connect(ClientOptions::default()).await {
+            Ok(client) => break client,
+            Err(error)
+                if advice::explain(&error).is_none() && started.elapsed() + POLL < patience =>
+            {
+                tokio::time::sleep(POLL).await;
+            }
+            Err(error) => return Err(explain_at(&target.addresses, &error)),
         }
     };
     let mut readiness = check(&client, node).await?;

@@ -11,6 +11,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
+use super::super::connection::Target;
 use super::super::output::{Output, table};
 use super::super::{Failure, Outcome};
 use super::{address, connect_to, explain, words};
@@ -47,8 +48,8 @@ pub(super) fn command() -> Command {
         .args(address::options())
 }
 
-pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let client = connect_to(target, ClientOptions::default()).await?;
     let chosen = match args.get_one::<String>("topic") {
         Some(topic) => Some(vec![chosen(&client, topic, args).await?]),
         None => None,

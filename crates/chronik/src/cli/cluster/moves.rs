@@ -7,6 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::super::Outcome;
+use super::super::connection::Target;
 use super::super::output::{Output, size};
 use super::operate::plan::{counted, move_cells, move_json, page};
 use super::operate::{self, Goal, Mode, Waiter, flag, json_flag, move_options, wait_options};
@@ -68,15 +69,15 @@ fn ids<T>(args: &ArgMatches, name: &str, new: fn(i32) -> T) -> Vec<T> {
     ids.copied().map(new).collect()
 }
 
-pub(super) async fn rebalance(args: &ArgMatches, addresses: &[String]) -> Outcome {
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+pub(super) async fn rebalance(args: &ArgMatches, target: &Target) -> Outcome {
+    let client = connect_to(target, ClientOptions::default()).await?;
     let as_json = args.get_flag("json");
     operate::run(&client, &Operation::Rebalance, Mode::of(args), as_json).await
 }
 
-pub(super) async fn reassign(args: &ArgMatches, addresses: &[String]) -> Outcome {
+pub(super) async fn reassign(args: &ArgMatches, target: &Target) -> Outcome {
     let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let client = connect_to(target, ClientOptions::default()).await?;
     let known = match client.topic(topic, IfMissing::Fail).await {
         Ok(known) => known,
         Err(error) => return Err(explain_existing(&client, &error).await),
@@ -93,8 +94,8 @@ pub(super) async fn reassign(args: &ArgMatches, addresses: &[String]) -> Outcome
     operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await
 }
 
-pub(super) async fn moves(args: &ArgMatches, addresses: &[String]) -> Outcome {
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+pub(super) async fn moves(args: &ArgMatches, target: &Target) -> Outcome {
+    let client = connect_to(target, ClientOptions::default()).await?;
     let as_json = args.get_flag("json");
     if args.get_flag("cancel") {
         let operation = match args.get_one::<String>("topic") {

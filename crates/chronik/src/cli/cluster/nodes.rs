@@ -5,6 +5,7 @@ use chronik_client::{ClientOptions, Operation};
 use clap::{Arg, ArgMatches, Command};
 
 use super::super::Outcome;
+use super::super::connection::Target;
 use super::operate::{self, Mode, json_flag, move_options, node_arg};
 use super::{address, connect_to};
 
@@ -52,7 +53,7 @@ pub(super) fn commands() -> [Command; 6] {
 }
 
 /// Runs the command of [`commands`] with this name.
-pub(super) async fn run(name: &str, args: &ArgMatches, addresses: &[String]) -> Outcome {
+pub(super) async fn run(name: &str, args: &ArgMatches, target: &Target) -> Outcome {
     let node = operate::node(args);
     let (operation, mode) = match name {
         "add-voter" => (Operation::AddVoter(node), Mode::Submit),
@@ -66,6 +67,6 @@ pub(super) async fn run(name: &str, args: &ArgMatches, addresses: &[String]) -> 
         "remove-node" => (Operation::RemoveNode(node), Mode::of(args)),
         _ => unreachable!("clap requires one of the subcommands"),
     };
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+    let client = connect_to(target, ClientOptions::default()).await?;
     operate::run(&client, &operation, mode, args.get_flag("json")).await
 }

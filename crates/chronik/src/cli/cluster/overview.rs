@@ -11,7 +11,7 @@ use chronik_client::{
     Client, ClientError, NodeDisk, NodeImage, NodeState, Operations, Quorum, QuorumReplica,
     RegisteredNode, ReplicatedTopic,
 };
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{ErrorCode, NodeId, PartitionId};
 use tokio::task::JoinSet;
 
 use super::words;
@@ -53,7 +53,13 @@ type Partitions = BTreeMap<String, Vec<PartitionId>>;
 impl Overview {
     /// Asks all of it. `named` are the addresses that the cluster was to be reached through.
     pub(super) async fn take(client: &Client, named: &[String]) -> Result<Self, ClientError> {
-        let quorum = client.describe_quorum().await;
+        let quorum = match client.describe_quorum().await {
+            // The cluster would only seem to have no controller.
+            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(error);
+            }
+            quorum => quorum,
+        };
         let registered = client.describe_nodes(None).await?;
         let leader = quorum.as_ref().ok().and_then(|quorum| {
             let leader = registered.get(&quorum.leader)?;

@@ -12,6 +12,7 @@ use chronik_protocol::generated::{RecoverQuorumRequest, RecoverQuorumResponse};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
+use super::super::connection::Target;
 use super::super::output::{Output, note, table};
 use super::super::{Failure, Outcome};
 use super::{address, explain};
@@ -32,8 +33,8 @@ pub(super) fn command() -> Command {
         .args(address::options())
 }
 
-pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
-    let survivor = connect(addresses).await?;
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let survivor = connect(target).await?;
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run && !args.get_flag("yes") {
         confirm(&survivor).await?;
@@ -53,13 +54,14 @@ pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
 }
 
 /// Connects to the first address that responds.
-async fn connect(addresses: &[String]) -> Result<Connection, Failure> {
+async fn connect(target: &Target) -> Result<Connection, Failure> {
     let options = ConnectionOptions {
         request_timeout: REQUEST_TIMEOUT,
+        security: target.security.clone(),
         ..ConnectionOptions::default()
     };
     let mut failure = Failure::new(ExitCode::Usage, "pass a survivor with --bootstrap");
-    for address in addresses {
+    for address in &target.addresses {
         let connected = async {
             let connection = Connection::connect_with(address, options.clone()).await?;
             connection.negotiate().await?;

@@ -7,7 +7,9 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientOptions, ConnectionOptions, DrainState, NodeState};
+use chronik_client::{
+    Client, ClientError, ClientOptions, ConnectionOptions, DrainState, NodeState,
+};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
+use super::super::connection::{Target, advice};
 use super::super::output::{Output, size, table};
 use super::super::start::signals;
 use super::super::time::parse_duration;
@@ -23,7 +26,7 @@ use super::health::{Ailing, Health, span};
 use super::overview::{Node, Overview};
 use super::quorum::Voters;
 use super::upgrade::Levels;
-use super::{address, connect_to, explain_at, moves, partitions};
+use super::{address, explain_at, moves, partitions};
 use crate::logging::rfc3339;
 
 /// Between two looks of `--watch`.
@@ -99,10 +102,10 @@ pub(super) fn command() -> Command {
         .args(address::options())
 }
 
-pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let mut looker = Looker {
         args,
-        addresses,
+        target,
         client: None,
     };
     if args.get_flag("watch") {
@@ -136,12 +139,15 @@ async fn watch(looker: Looker<'_>) -> Outcome {
     }
 }
 
-/// Ends only where nothing can be printed.
+/// Ends only if nothing can be printed, or if TLS or the login fails.
 async fn show(mut looker: Looker<'_>) -> Outcome {
     let as_json = looker.args.get_flag("json");
     let mut out = Output::new();
     loop {
-        let look = looker.look().await;
+        let look = match looker.try_look().await {
+            Err(error @ ClientError::Security { .. }) => return Err(looker.explain(&error)),
+            look => look.map_err(|error| looker.explain(&error)),
+        };
         let now = rfc3339(Clock::real().wall().as_millis());
         if std::io::stdout().is_terminal() && !as_json {
             out.bytes(CLEAR)?;
@@ -165,21 +171,29 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
 /// Looks again and again, over the same connections.
 struct Looker<'a> {
     args: &'a ArgMatches,
-    addresses: &'a [String],
+    target: &'a Target,
     client: Option<Client>,
 }
 
 impl Looker<'_> {
     async fn look(&mut self) -> Result<Seen, Failure> {
+        let seen = self.try_look().await;
+        seen.map_err(|error| self.explain(&error))
+    }
+
+    fn explain(&self, error: &ClientError) -> Failure {
+        explain_at(&self.target.addresses, error)
+    }
+
+    async fn try_look(&mut self) -> Result<Seen, ClientError> {
         let client = match &self.client {
             Some(client) => client,
             None => {
-                let client = connect_to(self.addresses, impatient()).await?;
+                let client = self.target.connect(impatient()).await?;
                 self.client.insert(client)
             }
         };
-        let overview = Overview::take(client, self.addresses).await;
-        let overview = overview.map_err(|error| explain_at(self.addresses, &error))?;
+        let overview = Overview::take(client, &self.target.addresses).await?;
         let mut health = Health::of(&overview);
         if let Some(nodes) = self.args.get_one::<u16>("nodes") {
             health.expect(usize::from(*nodes), &overview);
@@ -192,10 +206,14 @@ impl Looker<'_> {
         let deadline = Instant::now() + patience;
         let mut last = None;
         loop {
-            let look = tokio::time::timeout_at(deadline, self.look()).await;
+            let look = tokio::time::timeout_at(deadline, self.try_look()).await;
             match look {
                 Ok(Ok(seen)) if seen.health.is_good() => return Ok(seen),
-                Ok(seen) => last = Some(seen),
+                // Waiting does not help with wrong credentials or a missing right.
+                Ok(Err(error)) if advice::explain(&error).is_some() => {
+                    return Err(self.explain(&error));
+                }
+                Ok(seen) => last = Some(seen.map_err(|error| self.explain(&error))),
                 Err(_) => {
                     let late = || {
                         Failure::new(

@@ -7,6 +7,7 @@ use chronik_types::{ChronikVersion, NodeId};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::super::connection::Target;
 use super::super::output::{Output, node_ids};
 use super::super::{Failure, Outcome};
 use super::operate::{self, flag, json_flag};
@@ -90,8 +91,8 @@ impl Levels {
     }
 }
 
-pub(super) async fn run(args: &ArgMatches, addresses: &[String]) -> Outcome {
-    let client = connect_to(addresses, ClientOptions::default()).await?;
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let client = connect_to(target, ClientOptions::default()).await?;
     let operations = client.describe_operations(false).await;
     let levels = Levels::of(&operations.map_err(operate::explain)?);
     let (before, after) = (levels.finalised, levels.possible);

@@ -7,10 +7,11 @@ use std::ffi::OsString;
 
 use chronik_server::settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
 
+use super::super::connection;
 use super::{Given, kafka};
 
 /// Variables that are not settings of a node, without their prefix.
-const OTHERS: [&str; 2] = ["CONFIG", "BOOTSTRAP"];
+const OTHERS: [&str; 4] = ["CONFIG", "BOOTSTRAP", "PROFILE", "NEW_PASSWORD"];
 
 /// The settings among these variables.
 pub(super) fn read(
@@ -86,7 +87,7 @@ fn kafka_name(suffix: &str) -> String {
 
 /// What to say about an unknown `CHRONIK_*` variable that was probably meant as a setting.
 fn advice(suffix: &str) -> Option<String> {
-    if OTHERS.contains(&suffix) {
+    if OTHERS.contains(&suffix) || connection::has_variable(&format!("CHRONIK_{suffix}")) {
         return None;
     }
     let name = kafka_name(suffix);

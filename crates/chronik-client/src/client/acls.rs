@@ -1,0 +1,115 @@
+//! ACLs: DescribeAcls, CreateAcls and DeleteAcls.
+//!
+//! Absent: filters. The caller lists all ACLs and names those to delete, so that it can show them first.
+
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated as m;
+use m::create_acls_request::AclCreation;
+use m::delete_acls_request::DeleteAclsFilter;
+
+use super::Client;
+use crate::ClientError;
+
+/// In a filter: any resource type, pattern type, operation or permission.
+const ANY: i8 = 1;
+
+/// One ACL, with the codes of Kafka's protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AclBinding {
+    /// The type of the resource.
+    pub resource_type: i8,
+    /// Literal or prefixed.
+    pub pattern_type: i8,
+    /// The resource's name or prefix.
+    pub name: String,
+    /// `TYPE:NAME`.
+    pub principal: String,
+    /// The client's address, or `*`.
+    pub host: String,
+    /// The operation.
+    pub operation: i8,
+    /// Allow or deny.
+    pub permission: i8,
+}
+
+impl Client {
+    /// All ACLs.
+    pub async fn acls(&self) -> Result<Vec<AclBinding>, ClientError> {
+        let request = m::DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        self.try_any(&request, |response| {
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::DescribeAcls, "", response.error_code, message)?;
+            let acls = response.resources.iter().flat_map(|resource| {
+                resource.acls.iter().map(|acl| AclBinding {
+                    resource_type: resource.resource_type,
+                    pattern_type: resource.pattern_type,
+                    name: resource.resource_name.to_string(),
+                    principal: acl.principal.to_string(),
+                    host: acl.host.to_string(),
+                    operation: acl.operation,
+                    permission: acl.permission_type,
+                })
+            });
+            Ok(acls.collect())
+        })
+        .await
+    }
+
+    /// Creates ACLs; one that exists is no error. After a failure, some may have been created.
+    pub async fn create_acls(&self, acls: &[AclBinding]) -> Result<(), ClientError> {
+        let creations = acls.iter().map(|acl| AclCreation {
+            resource_type: acl.resource_type,
+            resource_name: (&acl.name).into(),
+            resource_pattern_type: acl.pattern_type,
+            principal: (&acl.principal).into(),
+            host: (&acl.host).into(),
+            operation: acl.operation,
+            permission_type: acl.permission,
+        });
+        let request = m::CreateAclsRequest {
+            creations: creations.collect(),
+        };
+        self.try_any(&request, |response| {
+            response.results.iter().try_for_each(|result| {
+                let message = result.error_message.as_deref();
+                ClientError::check(ApiKey::CreateAcls, "", result.error_code, message)
+            })
+        })
+        .await
+    }
+
+    /// Deletes exactly these ACLs; one that does not exist is no error.
+    pub async fn delete_acls(&self, acls: &[AclBinding]) -> Result<(), ClientError> {
+        let api = ApiKey::DeleteAcls;
+        let filters = acls.iter().map(|acl| DeleteAclsFilter {
+            resource_type_filter: acl.resource_type,
+            resource_name_filter: Some((&acl.name).into()),
+            pattern_type_filter: acl.pattern_type,
+            principal_filter: Some((&acl.principal).into()),
+            host_filter: Some((&acl.host).into()),
+            operation: acl.operation,
+            permission_type: acl.permission,
+        });
+        let request = m::DeleteAclsRequest {
+            filters: filters.collect(),
+        };
+        self.try_any(&request, |response| {
+            for result in &response.filter_results {
+                ClientError::check(api, "", result.error_code, result.error_message.as_deref())?;
+                for acl in &result.matching_acls {
+                    ClientError::check(api, "", acl.error_code, acl.error_message.as_deref())?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+}

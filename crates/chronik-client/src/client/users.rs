@@ -1,0 +1,220 @@
+//! SCRAM credentials and delegation tokens.
+//!
+//! A password is salted and hashed here, so the broker never receives it.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated as m;
+use chronik_types::{Principal, Timestamp};
+use m::alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
+use m::create_delegation_token_request::CreatableRenewers;
+use m::describe_delegation_token_response::DescribedDelegationToken;
+
+use super::Client;
+use super::admin::first;
+use crate::security::scram;
+use crate::{ClientError, ScramMechanism, Secret};
+
+/// The iteration count of each SCRAM credential of a user.
+pub type ScramCredentials = BTreeMap<ScramMechanism, i32>;
+
+/// A delegation token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DelegationToken {
+    /// The user name of a login with the token.
+    pub id: String,
+    /// The password of a login with the token: its HMAC in Base64.
+    pub hmac: Secret,
+    /// The principal of a client that logs in with the token.
+    pub owner: String,
+    /// The other principals that may renew it.
+    pub renewers: Vec<String>,
+    /// When it expires unless it is renewed.
+    pub expires: Timestamp,
+    /// The limit of renewals.
+    pub expires_max: Timestamp,
+}
+
+impl Client {
+    /// All users that have a SCRAM credential.
+    pub async fn users(&self) -> Result<BTreeMap<String, ScramCredentials>, ClientError> {
+        let api = ApiKey::DescribeUserScramCredentials;
+        // An empty list means all users. Kafka sends no response to a denied request with a null list.
+        let request = m::DescribeUserScramCredentialsRequest {
+            users: Some(Vec::new()),
+        };
+        self.try_any(&request, |response| {
+            let message = response.error_message.as_deref();
+            ClientError::check(api, "", response.error_code, message)?;
+            let mut users = BTreeMap::new();
+            for result in &response.results {
+                let message = result.error_message.as_deref();
+                ClientError::check(api, &result.user, result.error_code, message)?;
+                let credentials = ScramMechanism::ALL.into_iter().filter_map(|mechanism| {
+                    let mut infos = result.credential_infos.iter();
+                    let info = infos.find(|info| info.mechanism == mechanism as i8)?;
+                    Some((mechanism, info.iterations))
+                });
+                users.insert(result.user.to_string(), credentials.collect());
+            }
+            Ok(users)
+        })
+        .await
+    }
+
+    /// Creates or replaces one credential of a user. Kafka allows only one per user and request.
+    pub async fn set_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+        password: &Secret,
+        iterations: NonZeroU32,
+    ) -> Result<(), ClientError> {
+        let salt = scram::random_text();
+        let upsertion = ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: mechanism as i8,
+            iterations: i32::try_from(iterations.get()).unwrap_or(i32::MAX),
+            salted_password: mechanism.salt(password, salt.as_bytes(), iterations).into(),
+            salt: salt.into(),
+        };
+        let request = m::AlterUserScramCredentialsRequest {
+            deletions: Vec::new(),
+            upsertions: vec![upsertion],
+        };
+        self.alter_credential(user, &request).await
+    }
+
+    /// Deletes one credential of a user.
+    pub async fn delete_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Result<(), ClientError> {
+        let request = m::AlterUserScramCredentialsRequest {
+            deletions: vec![ScramCredentialDeletion {
+                name: user.into(),
+                mechanism: mechanism as i8,
+            }],
+            upsertions: Vec::new(),
+        };
+        self.alter_credential(user, &request).await
+    }
+
+    async fn alter_credential(
+        &self,
+        user: &str,
+        request: &m::AlterUserScramCredentialsRequest,
+    ) -> Result<(), ClientError> {
+        let api = ApiKey::AlterUserScramCredentials;
+        self.try_any(request, |response| {
+            let result = first(api, user, response.results)?;
+            let message = result.error_message.as_deref();
+            ClientError::check(api, user, result.error_code, message)
+        })
+        .await
+    }
+
+    /// Creates a token for `owner`, or for the client's own principal.
+    pub async fn create_token(
+        &self,
+        owner: Option<&Principal>,
+        renewers: &[Principal],
+        lifetime_max: Option<Duration>,
+    ) -> Result<DelegationToken, ClientError> {
+        let renewer = |principal: &Principal| CreatableRenewers {
+            principal_type: principal.principal_type().into(),
+            principal_name: principal.name().into(),
+        };
+        let mut request = m::CreateDelegationTokenRequest {
+            renewers: renewers.iter().map(renewer).collect(),
+            max_lifetime_ms: millis(lifetime_max),
+            ..Default::default()
+        };
+        if let Some(owner) = owner {
+            request.owner_principal_type = Some(owner.principal_type().into());
+            request.owner_principal_name = Some(owner.name().into());
+        }
+        self.try_any(&request, |response| {
+            ClientError::check(ApiKey::CreateDelegationToken, "", response.error_code, None)?;
+            Ok(DelegationToken {
+                id: response.token_id.to_string(),
+                hmac: Secret::new(&BASE64.encode(&response.hmac)),
+                owner: format!("{}:{}", response.principal_type, response.principal_name),
+                renewers: renewers.iter().map(ToString::to_string).collect(),
+                expires: Timestamp::from_millis(response.expiry_timestamp_ms),
+                expires_max: Timestamp::from_millis(response.max_timestamp_ms),
+            })
+        })
+        .await
+    }
+
+    /// The tokens that the client's principal may describe.
+    pub async fn tokens(&self) -> Result<Vec<DelegationToken>, ClientError> {
+        let api = ApiKey::DescribeDelegationToken;
+        let request = m::DescribeDelegationTokenRequest { owners: None };
+        self.try_any(&request, |response| {
+            ClientError::check(api, "", response.error_code, None)?;
+            Ok(response.tokens.iter().map(described).collect())
+        })
+        .await
+    }
+
+    /// Extends a token by the broker's `delegation.token.expiry.time.ms`; returns its new expiry.
+    pub async fn renew_token(&self, token: &DelegationToken) -> Result<Timestamp, ClientError> {
+        let api = ApiKey::RenewDelegationToken;
+        let request = m::RenewDelegationTokenRequest {
+            hmac: hmac_bytes(token),
+            renew_period_ms: millis(None),
+        };
+        self.try_any(&request, |response| {
+            ClientError::check(api, &token.id, response.error_code, None)?;
+            Ok(Timestamp::from_millis(response.expiry_timestamp_ms))
+        })
+        .await
+    }
+
+    /// Expires a token at once.
+    pub async fn expire_token(&self, token: &DelegationToken) -> Result<(), ClientError> {
+        let api = ApiKey::ExpireDelegationToken;
+        let request = m::ExpireDelegationTokenRequest {
+            hmac: hmac_bytes(token),
+            expiry_time_period_ms: millis(None),
+        };
+        self.try_any(&request, |response| {
+            ClientError::check(api, &token.id, response.error_code, None)
+        })
+        .await
+    }
+}
+
+fn described(token: &DescribedDelegationToken) -> DelegationToken {
+    let renewers = token.renewers.iter();
+    let renewers = renewers.map(|r| format!("{}:{}", r.principal_type, r.principal_name));
+    DelegationToken {
+        id: token.token_id.to_string(),
+        hmac: Secret::new(&BASE64.encode(&token.hmac)),
+        owner: format!("{}:{}", token.principal_type, token.principal_name),
+        renewers: renewers.collect(),
+        expires: Timestamp::from_millis(token.expiry_timestamp),
+        expires_max: Timestamp::from_millis(token.max_timestamp),
+    }
+}
+
+/// An HMAC that is not Base64 matches no token.
+fn hmac_bytes(token: &DelegationToken) -> Bytes {
+    let decoded = BASE64.decode(token.hmac.expose());
+    decoded.unwrap_or_default().into()
+}
+
+/// A period on the wire, where -1 selects the broker's default.
+fn millis(period: Option<Duration>) -> i64 {
+    let millis = |period: Duration| i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
+    period.map_or(-1, millis)
+}

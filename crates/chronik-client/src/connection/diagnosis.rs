@@ -1,0 +1,57 @@
+//! Finds out whether a listener closed a connection because it has another security protocol.
+//!
+//! A broker gives no reason when a client skips the login, or starts TLS on a plaintext port. One more
+//! connection, which carries no credentials, distinguishes these cases from a broker that is stopping.
+
+use std::io::ErrorKind;
+
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated::SaslHandshakeRequest;
+use chronik_types::ErrorCode;
+
+use super::{Connection, ConnectionOptions};
+use crate::{ClientError, SecurityError};
+
+impl ClientError {
+    /// For the failure of a first request: replaces it with [`ClientError::Security`] if the listener's
+    /// security protocol differs from that of `options`.
+    pub async fn diagnose(self, options: &ConnectionOptions) -> Self {
+        let mut options = options.clone();
+        options.request_timeout = options.request_timeout.min(options.connect_timeout);
+        let has_sasl = options.security.sasl.take().is_some();
+        let (addr, found) = match &self {
+            Self::Closed { addr, .. } if !has_sasl => (addr, required_login(addr, options).await),
+            Self::Connect {
+                addr,
+                kind: ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset,
+                ..
+            } if options.security.tls.is_some() => {
+                options.security.tls = None;
+                let is_plaintext = open(addr, options).await.is_some();
+                (addr, is_plaintext.then_some(SecurityError::TlsNotEnabled))
+            }
+            _ => return self,
+        };
+        let addr = addr.clone();
+        found.map_or(self, |error| Self::Security { addr, error })
+    }
+}
+
+async fn open(addr: &str, options: ConnectionOptions) -> Option<Connection> {
+    let connection = Connection::connect_with(addr, options).await.ok()?;
+    connection.negotiate().await.ok()?;
+    Some(connection)
+}
+
+/// A SASL listener responds to an unknown mechanism with the list of its own.
+async fn required_login(addr: &str, options: ConnectionOptions) -> Option<SecurityError> {
+    let connection = open(addr, options).await?;
+    let version = connection.pick(ApiKey::SaslHandshake).ok()?;
+    let request = SaslHandshakeRequest {
+        mechanism: "NONE".into(),
+    };
+    let response = connection.call(&request, version).await.ok()?;
+    let enabled = response.mechanisms.iter().map(ToString::to_string);
+    (response.error_code == ErrorCode::UnsupportedSaslMechanism.code())
+        .then(|| SecurityError::SaslRequired(enabled.collect()))
+}

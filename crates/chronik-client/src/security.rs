@@ -1,0 +1,115 @@
+//! How a connection is encrypted and authenticated.
+//!
+//! Passwords and tokens are [`Secret`]s, which have no `Display` and a `Debug` without their text.
+//! Absent: reading files and variables, which the caller does; Kerberos; fetching OAuth tokens.
+
+mod error;
+pub(crate) mod scram;
+pub(crate) mod tls;
+
+use std::fmt;
+use std::sync::Arc;
+
+use chronik_types::SecurityProtocol;
+
+pub use error::SecurityError;
+pub use scram::ScramMechanism;
+
+/// The security settings of a connection. The default is plaintext without a login.
+#[derive(Clone, Default)]
+pub struct Security {
+    /// The trusted certificates, and the client's own for mutual TLS.
+    pub tls: Option<Arc<rustls::ClientConfig>>,
+    /// The SASL login.
+    pub sasl: Option<Sasl>,
+}
+
+impl Security {
+    /// The protocol that the listener must have.
+    pub const fn protocol(&self) -> SecurityProtocol {
+        match (&self.tls, &self.sasl) {
+            (None, None) => SecurityProtocol::Plaintext,
+            (Some(_), None) => SecurityProtocol::Ssl,
+            (None, Some(_)) => SecurityProtocol::SaslPlaintext,
+            (Some(_), Some(_)) => SecurityProtocol::SaslSsl,
+        }
+    }
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Security")
+            .field("protocol", &self.protocol())
+            .field("sasl", &self.sasl)
+            .finish()
+    }
+}
+
+/// A SASL mechanism with its credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sasl {
+    /// PLAIN, which sends the password itself.
+    Plain {
+        /// The user name.
+        user: String,
+        /// The password.
+        password: Secret,
+    },
+    /// SCRAM, in which the broker also proves that it has the user's credential.
+    Scram {
+        /// The hash function.
+        mechanism: ScramMechanism,
+        /// The user name, or the id of a delegation token.
+        user: String,
+        /// The password, or the HMAC of a delegation token in Base64.
+        password: Secret,
+        /// Whether the credentials are those of a delegation token.
+        is_delegation_token: bool,
+    },
+    /// OAUTHBEARER. The session ends when the token expires.
+    OAuthBearer {
+        /// The access token.
+        token: Secret,
+    },
+}
+
+impl Sasl {
+    /// The mechanism's name in SaslHandshake.
+    pub const fn mechanism(&self) -> &'static str {
+        match self {
+            Self::Plain { .. } => "PLAIN",
+            Self::Scram { mechanism, .. } => mechanism.name(),
+            Self::OAuthBearer { .. } => "OAUTHBEARER",
+        }
+    }
+
+    /// The user name, if the mechanism has one.
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::Plain { user, .. } | Self::Scram { user, .. } => Some(user),
+            Self::OAuthBearer { .. } => None,
+        }
+    }
+}
+
+/// A password or a token.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(Arc<str>);
+
+impl Secret {
+    /// Wraps the text.
+    pub fn new(text: &str) -> Self {
+        Self(text.into())
+    }
+
+    /// The text itself.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}

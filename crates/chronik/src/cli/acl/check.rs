@@ -1,0 +1,166 @@
+//! `chronik acl check`: decides an access with the cluster's ACLs and settings, by the node's own rules.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use chronik_client::{Client, ConfigTarget};
+use chronik_controller::acl::{
+    AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
+    authorize,
+};
+use clap::{ArgMatches, Command, value_parser};
+use serde_json::{Value, json};
+
+use super::super::load_test::{failure, option};
+use super::super::output::{self, printable};
+use super::super::{Outcome, cluster};
+use super::selection::{self, Selected, Selection};
+
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+pub(super) fn command() -> Command {
+    selection::with_options(Command::new("check"))
+        .about("Show whether a principal may do something, and which rule decides")
+        .after_help(
+            "Exit codes: 0 everything is allowed; 1 something is denied, or the check failed.\n\
+             Example: chronik acl check --principal User:bob --consumer --topic orders --group billing",
+        )
+        .arg(
+            option("address", "ADDRESS", "IP address of the client [default: only ACLs for all hosts count]")
+                .alias("host")
+                .value_parser(value_parser!(IpAddr)),
+        )
+        .mut_arg("principal", |principal| principal.required(true))
+        .mut_group("resource", |group| group.required(true))
+        .mut_group("operations", |group| group.required(true))
+}
+
+pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
+    let client = cluster::connect(args).await?;
+    let mut acls = super::fetch(&client).await?;
+    let (config, mut notes) = authorizer_config(&client).await;
+    let address = args.get_one::<IpAddr>("address").copied();
+    if address.is_none() {
+        if acls
+            .iter()
+            .any(|acl| acl.host != WILDCARD && selection.is_affected_by(acl))
+        {
+            notes.push("ACLs for single hosts were not applied; pass --address".to_owned());
+        }
+        // They still make their resource one that has ACLs.
+        let of_hosts = acls.iter_mut().filter(|acl| acl.host != WILDCARD);
+        of_hosts.for_each(|acl| acl.host.clear());
+    }
+    let acls: Acls = acls.into_iter().collect();
+    let mut decisions = Vec::new();
+    for principal in &selection.principals {
+        for resource in &selection.resources {
+            for operation in operations(resource) {
+                let action = Action {
+                    principal,
+                    address: address.unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
+                    operation,
+                    resource: Resource::new(resource.resource_type, &resource.name),
+                };
+                decisions.push((action, decide(&config, &acls, action)));
+            }
+        }
+    }
+    let is_allowed = decisions.iter().all(|(_, ruling)| ruling.is_allowed());
+    let checks: Vec<_> = decisions.iter().map(to_json).collect();
+    let json = json!({ "allowed": is_allowed, "checks": checks, "notes": notes });
+    let notes = notes.iter().map(|note| format!("note: {note}"));
+    let lines: Vec<_> = decisions.iter().map(to_text).chain(notes).collect();
+    output::result(args, &json, &lines.join("\n"))?;
+    match is_allowed {
+        true => Ok(()),
+        false => Err(failure("denied")),
+    }
+}
+
+/// The selected operations, with ALL replaced by those of the resource's type.
+fn operations(resource: &Selected) -> Vec<AclOperation> {
+    match resource.operations.contains(&AclOperation::All) {
+        true => resource.resource_type.operations().to_vec(),
+        false => resource.operations.iter().copied().collect(),
+    }
+}
+
+/// The right to create or delete on the cluster covers every topic.
+fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> Ruling<'a> {
+    let ruling = authorize(config, acls, action);
+    let is_covered = action.resource.resource_type == ResourceType::Topic
+        && matches!(
+            action.operation,
+            AclOperation::Create | AclOperation::Delete
+        );
+    let resource = Resource::CLUSTER;
+    let on_cluster = authorize(config, acls, Action { resource, ..action });
+    match is_covered && !ruling.is_allowed() && on_cluster.is_allowed() {
+        true => on_cluster,
+        false => ruling,
+    }
+}
+
+/// The settings of one broker, and notes on those that it does not reveal. Kafka hides both.
+async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
+    let broker = client.cluster().brokers.keys().next().copied();
+    let target = broker.map_or(ConfigTarget::Cluster, ConfigTarget::Broker);
+    let entries = client.describe_configs(&target).await;
+    let mut notes = Vec::new();
+    let mut setting = |name: &str| {
+        let value = match &entries {
+            Ok(entries) => entries
+                .iter()
+                .find(|entry| entry.name == name)
+                .map(|entry| (!entry.sensitive).then(|| entry.value.clone().unwrap_or_default())),
+            Err(_) => Some(None),
+        };
+        if value == Some(None) {
+            notes.push(format!(
+                "the broker does not reveal {name}, which may allow more"
+            ));
+        }
+        value.flatten().unwrap_or_default()
+    };
+    let config = AuthorizerConfig {
+        super_users: AuthorizerConfig::parse_super_users(&setting(SUPER_USERS)).unwrap_or_default(),
+        allow_everyone_if_no_acl_found: setting(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
+    };
+    (config, notes)
+}
+
+fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {
+    let verdict = if ruling.is_allowed() {
+        "allowed"
+    } else {
+        "denied"
+    };
+    let Action {
+        principal,
+        operation,
+        resource,
+        ..
+    } = action;
+    let (kind, name) = (resource.resource_type, resource.name);
+    let line = format!("{verdict}: {principal} {operation} on {kind} {name}: {ruling}");
+    printable(&line).into_owned()
+}
+
+fn to_json((action, ruling): &(Action<'_>, Ruling<'_>)) -> Value {
+    let (rule, acl) = match ruling {
+        Ruling::SuperUser => (SUPER_USERS, None),
+        Ruling::Acl(acl) => ("acl", Some(super::to_json(acl))),
+        Ruling::AllowEveryone => (ALLOW_EVERYONE, None),
+        Ruling::NoMatchingAcl => ("no matching acl", None),
+    };
+    json!({
+        "principal": action.principal.as_str(),
+        "operation": action.operation.name(),
+        "resource_type": action.resource.resource_type.name(),
+        "resource_name": action.resource.name,
+        "allowed": ruling.is_allowed(),
+        "rule": rule,
+        "acl": acl,
+    })
+}

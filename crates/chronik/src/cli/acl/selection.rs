@@ -1,0 +1,282 @@
+//! The principals, resources and operations that the options of `chronik acl` name.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use chronik_controller::acl::{
+    Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
+    ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
+};
+use chronik_types::Principal;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
+
+use super::super::load_test::{flag, option, usage};
+use super::super::{Failure, Outcome};
+use super::parse_principal;
+
+/// The resource types that have names, with their flags and help.
+#[rustfmt::skip]
+const RESOURCES: [(ResourceType, &str, &str); 5] = [
+    (ResourceType::Topic, "topic", "A topic, or '*' for all; repeatable"),
+    (ResourceType::Group, "group", "A consumer group, or '*' for all; repeatable"),
+    (ResourceType::TransactionalId, "transactional-id", "A transactional id; repeatable"),
+    (ResourceType::DelegationToken, "delegation-token", "The id of a delegation token; repeatable"),
+    (ResourceType::User, "user-principal", "An owner of delegation tokens, as User:NAME; repeatable"),
+];
+
+/// Adds the options for principals, resources and operations.
+pub(super) fn with_options(command: Command) -> Command {
+    let resources = RESOURCES.map(|(_, name, help)| {
+        option(name, "NAME", help)
+            .action(ArgAction::Append)
+            .value_parser(NonEmptyStringValueParser::new())
+    });
+    let group = |name| ArgGroup::new(name).multiple(true);
+    command
+        .arg(
+            option("principal", "PRINCIPAL", "User:NAME or just NAME; 'User:*' is every client; repeatable")
+                .action(ArgAction::Append)
+                .value_parser(parse_principal),
+        )
+        .args(resources)
+        .args([
+            flag("cluster", "The cluster"),
+            option("operation", "OPERATION", "read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens, two-phase-commit or all; repeatable")
+                .action(ArgAction::Append)
+                .value_delimiter(',')
+                .value_parser(parse_operation)
+                .conflicts_with_all(["producer", "consumer"]),
+            flag("producer", "What a producer needs: write, describe and create on --topic; write and describe on --transactional-id")
+                .requires("topic"),
+            flag("consumer", "What a consumer needs: read and describe on --topic; read on --group")
+                .requires_all(["topic", "group"]),
+        ])
+        .group(group("resource").args(RESOURCES.map(|(_, name, _)| name)).arg("cluster"))
+        .group(group("operations").args(["operation", "producer", "consumer"]))
+}
+
+/// The further options that describe an ACL.
+pub(super) fn rule_options() -> [Arg; 3] {
+    [
+        flag("prefixed", "The resource names are prefixes"),
+        flag("deny", "ACLs that deny, which override those that allow"),
+        option(
+            "host",
+            "ADDRESS",
+            "Only for clients at this IP address or in this CIDR network; repeatable",
+        )
+        .action(ArgAction::Append)
+        .value_parser(parse_host),
+    ]
+}
+
+/// Accepts `describe-configs`, `DESCRIBE_CONFIGS` and `DescribeConfigs`.
+fn parse_operation(text: &str) -> Result<AclOperation, String> {
+    let plain = |name: &str| name.replace(['-', '_'], "").to_lowercase();
+    let mut operations = AclOperation::VALUES.iter().copied();
+    let found = operations.find(|operation| plain(operation.name()) == plain(text));
+    found.ok_or_else(|| format!("the operations are {}", flag_values(AclOperation::VALUES)))
+}
+
+fn flag_values(operations: &[AclOperation]) -> String {
+    let names: Vec<_> = operations
+        .iter()
+        .map(|operation| operation.name())
+        .collect();
+    names.join(", ").to_lowercase().replace('_', "-")
+}
+
+/// A broker would store a host name, and match no client with it.
+fn parse_host(text: &str) -> Result<String, String> {
+    let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
+    let is_valid = match (address.parse::<IpAddr>(), prefix.parse::<u8>()) {
+        (Ok(address), Ok(prefix)) => prefix <= if address.is_ipv4() { 32 } else { 128 },
+        _ => text == WILDCARD,
+    };
+    match is_valid {
+        true => Ok(text.to_owned()),
+        false => Err("expected an IP address, a CIDR network or '*'".to_owned()),
+    }
+}
+
+/// An empty list stands for any value.
+pub(super) struct Selection {
+    pub(super) principals: Vec<Principal>,
+    pub(super) resources: Vec<Selected>,
+    /// The operations of `--operation`.
+    operations: Vec<AclOperation>,
+    hosts: Vec<String>,
+    is_prefixed: bool,
+    permission: Permission,
+}
+
+/// A resource and the operations on it.
+pub(super) struct Selected {
+    pub(super) resource_type: ResourceType,
+    pub(super) name: String,
+    pub(super) operations: BTreeSet<AclOperation>,
+}
+
+impl Selection {
+    pub(super) fn of(args: &ArgMatches) -> Result<Self, Failure> {
+        let is_on = |name| many::<bool>(args, name) == [true];
+        let operations = many(args, "operation");
+        let mut resources = Vec::new();
+        let named = RESOURCES.map(|(kind, option, _)| (kind, option, many(args, option)));
+        let cluster = is_on("cluster").then(|| CLUSTER_NAME.to_owned());
+        let cluster = (ResourceType::Cluster, "cluster", Vec::from_iter(cluster));
+        for (resource_type, option, names) in named.into_iter().chain([cluster]) {
+            for name in names {
+                resources.push(Selected {
+                    resource_type,
+                    name,
+                    operations: operations_on(resource_type, option, args)?,
+                });
+            }
+        }
+        let is_prefixed = is_on("prefixed");
+        if let Some(star) = resources.iter().find(|resource| {
+            resource.name.ends_with('*') && (is_prefixed || resource.name != WILDCARD)
+        }) && star.resource_type == ResourceType::Topic
+        {
+            return Err(usage(format!(
+                "no topic can match {}: pass '*' alone for all topics, or a prefix without '*' and --prefixed",
+                star.name
+            )));
+        }
+        Ok(Self {
+            principals: many(args, "principal"),
+            resources,
+            operations,
+            hosts: many(args, "host"),
+            is_prefixed,
+            permission: match is_on("deny") {
+                true => Permission::Deny,
+                false => Permission::Allow,
+            },
+        })
+    }
+
+    fn pattern(&self, resource_type: ResourceType) -> PatternType {
+        match self.is_prefixed && resource_type != ResourceType::Cluster {
+            true => PatternType::Prefixed,
+            false => PatternType::Literal,
+        }
+    }
+
+    /// Every combination of a resource, an operation, a principal and a host.
+    pub(super) fn acls(&self) -> Vec<Acl> {
+        let any_host = [WILDCARD.to_owned()];
+        let hosts = match self.hosts.is_empty() {
+            true => &any_host[..],
+            false => &self.hosts[..],
+        };
+        let mut acls = BTreeSet::new();
+        for resource in &self.resources {
+            for principal in &self.principals {
+                for host in hosts {
+                    acls.extend(resource.operations.iter().map(|operation| Acl {
+                        resource_type: resource.resource_type,
+                        pattern_type: self.pattern(resource.resource_type),
+                        name: resource.name.clone(),
+                        principal: principal.to_string(),
+                        host: host.clone(),
+                        operation: *operation,
+                        permission: self.permission,
+                    }));
+                }
+            }
+        }
+        acls.into_iter().collect()
+    }
+
+    /// Refuses a selection that covers all ACLs.
+    pub(super) fn check_is_narrow(&self) -> Outcome {
+        match self.principals.is_empty() && self.resources.is_empty() {
+            true => Err(usage(
+                "name a --principal, or a resource such as --topic NAME",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the options name this ACL, as those of `acl add` would.
+    pub(super) fn names(&self, acl: &Acl) -> bool {
+        self.has_resource(acl, PatternFilter::Exactly(self.pattern(acl.resource_type)))
+            && (!self.is_prefixed || acl.pattern_type == self.pattern(acl.resource_type))
+            && self.has_principal(acl)
+            && (self.hosts.is_empty() || self.hosts.contains(&acl.host))
+            && self.permission == acl.permission
+    }
+
+    /// Whether this ACL applies to the principals and resources, also by a wildcard or a prefix.
+    pub(super) fn is_affected_by(&self, acl: &Acl) -> bool {
+        self.has_resource(acl, PatternFilter::Match)
+            && (self.has_principal(acl) || acl.principal == WILDCARD_PRINCIPAL)
+    }
+
+    fn has_principal(&self, acl: &Acl) -> bool {
+        let mut principals = self.principals.iter();
+        self.principals.is_empty() || principals.any(|named| named.as_str() == acl.principal)
+    }
+
+    fn has_resource(&self, acl: &Acl, pattern: PatternFilter) -> bool {
+        if self.resources.is_empty() {
+            return self.operations.is_empty() || self.operations.contains(&acl.operation);
+        }
+        self.resources.iter().any(|resource| {
+            let filter = AclFilter {
+                resource_type: Some(resource.resource_type),
+                pattern,
+                name: Some(resource.name.clone()),
+                ..AclFilter::default()
+            };
+            let operations = &resource.operations;
+            filter.matches(acl) && (operations.is_empty() || operations.contains(&acl.operation))
+        })
+    }
+}
+
+/// The values of an option, which not every subcommand has.
+fn many<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Vec<T> {
+    let values = args.try_get_many::<T>(name).ok().flatten();
+    values.into_iter().flatten().cloned().collect()
+}
+
+/// The operations that the options give for the resources of one flag. The shortcuts are those of
+/// `kafka-acls.sh`.
+fn operations_on(
+    resource_type: ResourceType,
+    option: &str,
+    args: &ArgMatches,
+) -> Result<BTreeSet<AclOperation>, Failure> {
+    use AclOperation::{All, Create, Describe, Read, Write};
+    let mut operations = BTreeSet::from_iter(many::<AclOperation>(args, "operation"));
+    let (is_producer, is_consumer) = (args.get_flag("producer"), args.get_flag("consumer"));
+    let (producer, consumer): (&[_], &[_]) = match resource_type {
+        ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+        ResourceType::TransactionalId => (&[Write, Describe], &[]),
+        ResourceType::Group => (&[], &[Read]),
+        _ => (&[], &[]),
+    };
+    operations.extend(producer.iter().filter(|_| is_producer));
+    operations.extend(consumer.iter().filter(|_| is_consumer));
+    if operations.is_empty() && (is_producer || is_consumer) {
+        return Err(usage(format!(
+            "--{option} needs --operation, in a command of its own"
+        )));
+    }
+    let valid = resource_type.operations();
+    match operations
+        .iter()
+        .find(|operation| **operation != All && !valid.contains(operation))
+    {
+        Some(invalid) => Err(usage(format!(
+            "{} does not apply to --{option}, whose operations are {}",
+            flag_values(&[*invalid]),
+            flag_values(valid)
+        ))),
+        None => Ok(operations),
+    }
+}

@@ -1,0 +1,194 @@
+//! Reads the connection settings of a Kafka `client.properties`, in the spellings of the Java client
+//! and of librdkafka. Other properties, such as those of producers, are ignored.
+
+use std::collections::BTreeMap;
+
+use super::super::Failure;
+use super::super::given::properties;
+use super::super::load_test::usage;
+use super::super::output::note;
+use super::secret;
+use super::settings::{self as s, Settings};
+
+/// Properties that are one setting each; of two for the same setting, the later counts.
+const SETTINGS: [(&str, &str); 23] = [
+    ("metadata.broker.list", s::BOOTSTRAP),
+    ("bootstrap.servers", s::BOOTSTRAP),
+    ("security.protocol", s::PROTOCOL),
+    ("sasl.mechanisms", s::MECHANISM),
+    ("sasl.mechanism", s::MECHANISM),
+    ("sasl.username", s::USERNAME),
+    ("sasl.password", s::PASSWORD),
+    ("ssl.ca.location", s::CA),
+    ("ssl.ca.pem", s::CA_PEM),
+    ("ssl.truststore.location", s::CA),
+    ("ssl.truststore.certificates", s::CA_PEM),
+    ("ssl.truststore.password", s::CA_PASSWORD),
+    ("ssl.certificate.location", s::CERT),
+    ("ssl.certificate.pem", s::CERT_PEM),
+    ("ssl.keystore.location", s::CERT),
+    ("ssl.keystore.certificate.chain", s::CERT_PEM),
+    ("ssl.key.location", s::KEY),
+    ("ssl.key.pem", s::KEY_PEM),
+    ("ssl.keystore.key", s::KEY_PEM),
+    ("ssl.key.password", s::KEY_PASSWORD),
+    ("ssl.keystore.password", s::STORE_PASSWORD),
+    ("ssl.enabled.protocols", s::TLS_VERSIONS),
+    ("ssl.cipher.suites", s::CIPHER_SUITES),
+];
+
+/// Properties that restrict a connection, and which this client does not apply.
+const UNSUPPORTED: [&str; 3] = [
+    "ssl.crl.location",
+    "ssl.engine.factory.class",
+    "sasl.client.callback.handler.class",
+];
+
+pub(super) fn read(path: &str) -> Result<Settings, Failure> {
+    let bytes = secret::read_file(path, "the client configuration")?;
+    // Java reads these files as Latin-1.
+    let latin1 = |bytes: Vec<u8>| -> String { bytes.into_iter().map(char::from).collect() };
+    let text = String::from_utf8(bytes).unwrap_or_else(|error| latin1(error.into_bytes()));
+    let given = properties::parse(&text);
+    for name in UNSUPPORTED.iter().filter(|name| given.contains_key(**name)) {
+        note(&format!("chronik: warning: {name} in {path} is ignored"));
+    }
+    translate(&given).map_err(|reason| usage(format!("{path}: {reason}")))
+}
+
+fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
+    properties::check_pem_values(given.keys())?;
+    let get = |name: &str| given.get(name).map(String::as_str);
+    let mut settings = Settings::default();
+    for (property, name) in SETTINGS {
+        match get(property) {
+            None | Some("") => {}
+            // librdkafka's word for the system's certificate authorities.
+            Some("probe") if name == s::CA => settings.set(s::TLS, "true"),
+            Some(value) => settings.set(name, value),
+        }
+    }
+    if matches!(
+        get("ssl.endpoint.identification.algorithm"),
+        Some("" | "none")
+    ) {
+        settings.set(s::ANY_HOST, "true");
+    }
+    if get("enable.ssl.certificate.verification") == Some("false") {
+        return Err("enable.ssl.certificate.verification=false is not supported: set ssl.ca.location to the broker's CA".to_owned());
+    }
+    let token_url = get("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
+    if let Some(path) = token_url.strip_prefix("file:") {
+        settings.set(s::TOKEN_FILE, path.strip_prefix("//").unwrap_or(path));
+    }
+    if let Some(jaas) = get("sasl.jaas.config").filter(|jaas| !jaas.is_empty()) {
+        apply_jaas(jaas, &mut settings)?;
+    }
+    settings
+        .with_explicit_protocol()
+        .map_err(|failure| failure.message)
+}
+
+/// Reads `LoginModule required name="value" ...;`. An error never quotes the text.
+fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
+    const SYNTAX: &str = "sasl.jaas.config is not of the form `LoginModule required username=\"...\" password=\"...\";`";
+    let tokens = jaas_tokens(jaas).ok_or(SYNTAX)?;
+    let [Token::Word(module), Token::Word(_), options @ ..] = tokens.as_slice() else {
+        return Err(SYNTAX.to_owned());
+    };
+    for option in options.chunks(3) {
+        let [Token::Word(name), Token::Equals, Token::Word(value)] = option else {
+            return Err(SYNTAX.to_owned());
+        };
+        match name.as_str() {
+            "username" => settings.set(s::USERNAME, value),
+            "password" => settings.set(s::PASSWORD, value),
+            "tokenauth" => settings.set(s::DELEGATION, &value.to_lowercase()),
+            _ => {}
+        }
+    }
+    let implied = match module.rsplit('.').next() {
+        Some("PlainLoginModule") => Some("PLAIN"),
+        Some("OAuthBearerLoginModule") => Some("OAUTHBEARER"),
+        Some("Krb5LoginModule") => Some("GSSAPI"),
+        _ => None,
+    };
+    if let (None, Some(implied)) = (settings.get(s::MECHANISM), implied) {
+        settings.set(s::MECHANISM, implied);
+    }
+    Ok(())
+}
+
+enum Token {
+    Word(String),
+    Equals,
+}
+
+/// The tokens before the first `;`. `None` if a quotation does not end.
+fn jaas_tokens(text: &str) -> Option<Vec<Token>> {
+    let mut tokens = Vec::new();
+    let mut chars = text.chars().peekable();
+    while let Some(first) = chars.next() {
+        let mut word = String::new();
+        match first {
+            ';' => break,
+            '=' => tokens.push(Token::Equals),
+            '"' | '\'' => loop {
+                match chars.next()? {
+                    '\\' => word.push(chars.next()?),
+                    c if c == first => break tokens.push(Token::Word(word)),
+                    c => word.push(c),
+                }
+            },
+            c if c.is_whitespace() => {}
+            c => {
+                word.push(c);
+                while let Some(c) = chars.next_if(|c| !c.is_whitespace() && !"=;".contains(*c)) {
+                    word.push(c);
+                }
+                tokens.push(Token::Word(word));
+            }
+        }
+    }
+    Some(tokens)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Settings, String> {
+        translate(&properties::parse(text))
+    }
+
+    #[test]
+    fn the_java_and_the_librdkafka_spelling_give_the_same_settings() {
+        let java = "\u{feff}bootstrap.servers=SASL_SSL://a:1, b:2\r\nsecurity.protocol=SASL_SSL\r\n\
+            sasl.mechanism=SCRAM-SHA-256\r\nssl.truststore.location=ca.pem\r\nacks=all\r\n\
+            ssl.endpoint.identification.algorithm=\r\n\
+            sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\r\n\
+            username = alice password=\"a;b= \\\\\"c'\";\r\n";
+        let librdkafka = "metadata.broker.list=SASL_SSL://a:1, b:2\nsecurity.protocol=sasl_ssl\n\
+            sasl.mechanisms=SCRAM-SHA-256\nssl.ca.location=ca.pem\nsasl.username=alice\n\
+            sasl.password=a;b= \"c'\nssl.endpoint.identification.algorithm=none\n";
+        let (java, librdkafka) = (parse(java).unwrap(), parse(librdkafka).unwrap());
+        assert_eq!(java.displayed(), librdkafka.displayed());
+        assert_eq!(java.addresses(), ["a:1", "b:2"]);
+        for settings in [java, librdkafka] {
+            assert_eq!(settings.get(s::PASSWORD), Some("a;b= \"c'"));
+            assert!(settings.is_on(s::ANY_HOST));
+        }
+    }
+
+    #[test]
+    fn a_malformed_login_module_is_reported_without_its_text() {
+        for jaas in [
+            "M required password=\"hunter2;",
+            "M required hunter2;",
+            "hunter2",
+        ] {
+            let error = parse(&format!("sasl.jaas.config={jaas}")).err().unwrap();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+}
