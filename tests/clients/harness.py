@@ -37,7 +37,7 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 class Test:
-    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed):
+    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured):
         self.name = name
         self.run = run
         self.needs = needs
@@ -47,22 +47,25 @@ class Test:
         self.installed = installed
         self.alone = True if files else alone
         self.undisturbed = undisturbed
+        self.secured = secured
 
 
 TESTS = {}
 
 
-def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None, undisturbed=False):
+def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None, undisturbed=False,
+         secured=False):
     """Registers a test; with `each`, one per value, which it gets as its second argument. With `files` it reads the
     broker's data directory; `installed` is a path that setup makes for it; `alone` says whether it expects a sole
-    broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`."""
+    broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`. One that is
+    `secured` runs against a broker with TLS, SASL and ACLs, and no other does."""
 
     def register(function):
         for value in each or [None]:
             full = name if value is None else f"{name}.{value}"
             run = function if value is None else (lambda context, value=value: function(context, value))
             assert full not in TESTS, f"two tests are called {full}"
-            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed)
+            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured)
         return function
 
     return register
@@ -71,13 +74,15 @@ def test(name, needs, programs=(), seconds_max=60, each=None, files=False, insta
 class Context:
     """What a running test knows of its surroundings."""
 
-    def __init__(self, bootstrap, kafka_libs, work, data_dir=None, record=False):
+    def __init__(self, bootstrap, kafka_libs, work, data_dir=None, record=False, secured=None):
         self.bootstrap = bootstrap
         self.kafka_libs = kafka_libs
         self.work = work
         self.data_dir = data_dir
         # Whether expected text is written instead of compared.
         self.record = record
+        # JSON with the secured listeners of the broker and the credentials for them.
+        self.secured = secured
 
     def topic(self, about):
         """A name nobody used before."""

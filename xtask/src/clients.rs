@@ -3,6 +3,8 @@
 //! The drivers are in `tests/clients/`: one in Python, and `rdkafka/` in Rust. This starts the
 //! broker, hands them its address and reads their closing lines.
 
+mod secured;
+
 use crate::foreign;
 use crate::kafka;
 use crate::process::{
@@ -102,6 +104,19 @@ pub(crate) fn run_shown(
 }
 
 pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
+    if !secured::is_chosen(options) {
+        return run_open(options, log);
+    }
+    let mut names = options.only.iter();
+    let open = match options.only.is_empty() || names.any(|name| !secured::owns(name)) {
+        true => run_open(options, log),
+        false => Ok(()),
+    };
+    open.and(secured::run(options, log))
+}
+
+/// The tests on a broker without security.
+fn run_open(options: &Options, log: &Path) -> Result<(), String> {
     match &options.broker {
         Broker::At(bootstrap) => drive(bootstrap, None, options, log),
         Broker::Kafka { nodes } => {
@@ -223,7 +238,7 @@ fn drive(
     {
         Ok(())
     } else {
-        drive_python(bootstrap, data, options, log)
+        drive_python(bootstrap, data, None, options, log)
     };
     let rdkafka = if options.single_node_only || !rdkafka::chosen(&options.only) {
         Ok(())
@@ -235,9 +250,11 @@ fn drive(
     python.and(rdkafka)
 }
 
+/// With `secured`, which describes the broker's secured listeners, it runs the tests of those instead.
 fn drive_python(
     bootstrap: &str,
     data: Option<&Path>,
+    secured: Option<&str>,
     options: &Options,
     log: &Path,
 ) -> Result<(), String> {
@@ -280,6 +297,9 @@ fn drive_python(
     }
     if options.single_node_only {
         drivers.arg("--single-node-only");
+    }
+    if let Some(secured) = secured {
+        drivers.args(["--secured", secured]);
     }
     if options.record {
         drivers.arg("--record");

@@ -17,6 +17,7 @@ pub(crate) fn ready() -> bool {
         "go/sarama",
         "go/oldsarama",
         "go/kafkago",
+        "go/secured",
         "kafka_python_own/installed.txt",
     ];
     let clients = target().join("clients");
@@ -56,7 +57,13 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
     let mut go = command("go");
     go.args(["build", "-buildvcs=false", "-o"])
         .arg(&folder)
-        .args(["./sarama", "./oldsarama", "./kafkago", "./franz"])
+        .args([
+            "./sarama",
+            "./oldsarama",
+            "./kafkago",
+            "./franz",
+            "./secured",
+        ])
         .current_dir(&sources);
     run_logged(&mut go, log, STEP_MAX)
 }

@@ -91,6 +91,15 @@ pub(crate) struct Running {
 impl Running {
     /// For client suites: empty directories, small heaps, further server properties.
     pub(crate) fn start_for_clients(nodes: u16, set: Vec<String>) -> Result<Self, String> {
+        Self::start_with_listeners(nodes, None, set)
+    }
+
+    /// As [`Self::start_for_clients`], with more client listeners beside the plaintext one.
+    pub(crate) fn start_with_listeners(
+        nodes: u16,
+        more_listeners: Option<String>,
+        set: Vec<String>,
+    ) -> Result<Self, String> {
         let ports = Reserved::consecutive(2 * usize::from(nodes))?;
         let plan = Plan {
             dir: target().join(format!("clients/kafka-run-{nodes}-{}", std::process::id())),
@@ -100,6 +109,7 @@ impl Running {
             set,
             heap: "512m".to_owned(),
             ids_from_zero: true,
+            more_listeners,
         };
         let children = plan.start(command)?;
         Ok(Self {
@@ -148,6 +158,8 @@ pub(crate) struct Plan {
     /// Whether the first node's id is 0 instead of 1: some clients' own tests ask for node 0.
     #[arg(skip)]
     ids_from_zero: bool,
+    #[arg(skip)]
+    more_listeners: Option<String>,
 }
 
 impl Plan {
@@ -266,7 +278,8 @@ impl Plan {
 
     fn properties(&self, node: u16, controllers: &[String]) -> String {
         let (address, controller) = (self.address_of(node), self.controller_of(node));
-        let listeners = format!("PLAINTEXT://{address},CONTROLLER://{controller}");
+        let mut listeners = format!("PLAINTEXT://{address},CONTROLLER://{controller}");
+        listeners.extend(self.more_listeners.iter().map(|more| format!(",{more}")));
         let mut lines = vec![
             "process.roles=broker,controller".to_owned(),
             format!("node.id={}", self.id_of(node)),
@@ -437,6 +450,7 @@ mod tests {
             set: Vec::new(),
             heap: "1g".to_owned(),
             ids_from_zero: false,
+            more_listeners: None,
         };
         let listeners = "listeners=PLAINTEXT://10.0.0.1:9092,CONTROLLER://10.0.0.1:9093";
         let properties = plan.properties(1, &[]);
