@@ -9,6 +9,7 @@ use crate::node::{Reserved, data_dir};
 
 const PAGE: &str = include_str!("../../../../../docs/cluster.md");
 const SCALING: &str = include_str!("../../../../../docs/scaling.md");
+const SECURITY: &str = include_str!("../../../../../docs/security.md");
 
 /// All blocks in one language, one after the other.
 fn blocks(page: &str, language: &str) -> String {
@@ -69,13 +70,58 @@ fn the_commands_about_a_lost_majority_work_as_written() {
     }
 }
 
+const RUNNING_CLUSTER: &str = "\n## Securing a running cluster";
+
+/// The commands of a script that defines no function.
+fn count_commands(script: &str) -> usize {
+    let (before, rest) = script.split_once("<<END").unwrap();
+    let (_, after) = rest.split_once("\nEND").unwrap();
+    let script = format!("{before}{after}").replace("\\\n", "");
+    script.lines().count()
+}
+
+#[test]
+fn ten_commands_of_the_security_guide_lead_to_a_secured_cluster() {
+    let (new_cluster, _) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
+    let (setup, _) = new_cluster.split_once("### Try it").unwrap();
+    assert_eq!(count_commands(&blocks(setup, "sh")), 10);
+    let said = run(blocks(new_cluster, "sh"));
+    for text in [
+        ": healthy\n",
+        "\nfirst order\n",
+        "chronik: not authorized for create on topic payments",
+        "\nallowed: User:alice WRITE on TOPIC orders: ALLOW",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
+#[test]
+fn the_security_guide_secures_a_running_cluster_while_clients_run() {
+    let (_, running_cluster) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
+    let script = blocks(running_cluster, "sh");
+    let refused = "chronik topic list --profile open || true\n\
+        chronik topic list --profile admin --security-protocol SSL || true\n";
+    let said = run(script.replace("stop new\n", &format!("{refused}stop new\n")));
+    // One client on each listener, and neither saw a failed write.
+    for (text, count) in [
+        (": healthy\n", 10),
+        (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
+        ("passed: no anomaly", 2),
+        ("chronik: cannot reach a broker", 1),
+        ("the listener requires a SASL login", 1),
+    ] {
+        assert_eq!(said.matches(text).count(), count, "{text}: {said}");
+    }
+}
+
 /// Runs a script that must succeed, and returns its output.
 fn run(mut script: String) -> String {
     let dir = data_dir();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_chronik"), dir.path().join("chronik")).unwrap();
     // By way of names, as one port may contain another.
     let ports = [
-        9092, 9093, 9094, 9095, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083,
+        9092, 9093, 9094, 9095, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083, 9292, 9293, 9294,
     ];
     for port in ports {
         let text = port.to_string();
@@ -96,6 +142,7 @@ fn run(mut script: String) -> String {
         .args(["-exc", &script])
         .current_dir(dir.path())
         .env("PATH", path)
+        .env("XDG_CONFIG_HOME", dir.path().join("config"))
         .env_remove("CHRONIK_BOOTSTRAP")
         .stdin(Stdio::null())
         .stdout(said.try_clone().unwrap())
