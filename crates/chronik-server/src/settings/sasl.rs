@@ -22,6 +22,13 @@ use super::{InvalidSetting, NodeConfig, Source};
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
+/// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
+const HANDLERS: [&str; 4] = [
+    "plain.internals.PlainServerCallbackHandler",
+    "scram.internals.ScramServerCallbackHandler",
+    "oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+];
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,18 +60,6 @@ impl Mechanism {
             Self::Plain => "plain.PlainLoginModule",
             Self::Scram(_) => "scram.ScramLoginModule",
             Self::OAuthBearer => "oauthbearer.OAuthBearerLoginModule",
-        }
-    }
-
-    /// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
-    const fn handlers(self) -> &'static [&'static str] {
-        match self {
-            Self::Plain => &["plain.internals.PlainServerCallbackHandler"],
-            Self::Scram(_) => &["scram.internals.ScramServerCallbackHandler"],
-            Self::OAuthBearer => &[
-                "oauthbearer.OAuthBearerValidatorCallbackHandler",
-                "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
-            ],
         }
     }
 }
@@ -217,7 +212,7 @@ impl<'a> Lookup<'a> {
                 mechanism: mechanism.name(),
                 ..self
             };
-            lookup.check_class("sasl.server.callback.handler.class", mechanism.handlers())?;
+            lookup.check_class("sasl.server.callback.handler.class", &HANDLERS)?;
             let options = lookup.login_options(mechanism)?;
             match mechanism {
                 Mechanism::Plain => listener.plain_users = plain_users(options),
@@ -285,8 +280,8 @@ impl<'a> Lookup<'a> {
             return Ok(());
         }
         let problem = format!(
-            "{class} is not supported for {}, because Chronik loads no Java classes; remove the setting, or use {KAFKA_SECURITY}{}",
-            self.mechanism, built_in[0]
+            "{class} is not supported, because Chronik loads no Java classes; remove the setting to use the built-in {}",
+            self.mechanism
         );
         Err(self.invalid(name, &problem))
     }

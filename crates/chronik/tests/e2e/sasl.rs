@@ -22,6 +22,8 @@ const SECRET: &str = "hunter2";
 const ADMIN_PASSWORD: &str = "admin-hunter2";
 const JAAS: &str = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_j="j" user_jaas="jaas-hunter2";"#;
 
+type Login<'a> = &'a dyn Fn(&mut Client) -> Result<(), Refusal>;
+
 fn secure(launcher: &mut Launcher) -> &mut Launcher {
     launcher
         .setting("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
@@ -98,7 +100,7 @@ fn each_mechanism_logs_in_with_both_handshake_versions_and_no_secret_is_shown() 
     admin.set_password(odd_name, Some(odd_password));
 
     for is_raw in [false, true] {
-        let logins: [&dyn Fn(&mut Client) -> Result<(), Refusal>; 6] = [
+        let logins: [Login<'_>; 6] = [
             &|client| client.scram(SHA512, "admin", ADMIN_PASSWORD).map(drop),
             &|client| client.scram(SHA256, odd_name, odd_password).map(drop),
             &|client| client.plain(odd_name, odd_password),

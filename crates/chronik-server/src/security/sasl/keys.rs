@@ -108,7 +108,7 @@ pub(super) fn derive(
     credential(mechanism, &salted, salt, iterations)
 }
 
-/// [`derive`] for both mechanisms, with new salts.
+/// [`derive()`] for both mechanisms, with new salts.
 pub(super) fn derive_new(password: &[u8]) -> ScramCredentials {
     ScramMechanism::ALL.map(|mechanism| {
         let (salt, iterations) = (random_text(), ScramCredential::ITERATIONS_MIN);

@@ -4,7 +4,9 @@ use super::*;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
-fn resolve(given: &[(&str, &str)]) -> Result<SaslConfig, String> {
+type Given<'a> = &'a [(&'a str, &'a str)];
+
+fn resolve(given: Given<'_>) -> Result<SaslConfig, String> {
     let listeners = [
         ("listeners", "A://h:1,B://h:2"),
         (
@@ -50,7 +52,7 @@ fn what_cannot_be_honoured_refuses_the_start_without_showing_a_secret() {
     let oauth = (MECHANISMS, "OAUTHBEARER");
     let url = ("sasl.oauthbearer.jwks.endpoint.url", "file:/k");
     let issuer = ("sasl.oauthbearer.expected.issuer", "i");
-    let cases: [(&[(&str, &str)], &str); 11] = [
+    let cases: [(Given<'_>, &str); 11] = [
         (&[(MECHANISMS, "PLAIN,GSSAPI")], "Kerberos"),
         (&[(MECHANISMS, "CRAM-MD5")], "not a known mechanism"),
         (&[(MECHANISMS, "")], "needs a mechanism"),
