@@ -55,7 +55,7 @@ TOOLS = {
     "kafka-producer-perf-test": "ProducerPerformance", "kafka-consumer-perf-test": "ConsumerPerformance",
     "kafka-e2e-latency": "EndToEndLatency", "kafka-streams-application-reset": "StreamsResetter",
     "kafka-verifiable-producer": "VerifiableProducer", "kafka-verifiable-consumer": "VerifiableConsumer",
-    "kafka-leader-election": "LeaderElectionCommand",
+    "kafka-leader-election": "LeaderElectionCommand", "kafka-delegation-tokens": "DelegationTokenCommand",
     "kafka-log-compaction-tester": "LogCompactionTester",
     "kafka-features": "FeatureCommand", "kafka-reassign-partitions": "reassign.ReassignPartitionsCommand",
 }
@@ -265,8 +265,8 @@ def three(context, name):
     play(context, os.path.join(THREE, f"{name}.txt"))
 
 
-def play(context, path):
-    expected, session = read(path), Session(context)
+def play(context, path, kind=Session):
+    expected, session = read(path), kind(context)
     found = CALL.sub(lambda call: played(session, call, context.record), expected)
     if context.record:
         with open(path, "w") as file:

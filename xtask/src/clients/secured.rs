@@ -104,6 +104,7 @@ fn settings(keystore: &str, truststore: &str) -> Vec<String> {
         "sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users=User:ANONYMOUS",
+        "delegation.token.secret.key=only for tests",
     ];
     let varying = [
         format!("ssl.keystore.location={keystore}"),
