@@ -8,6 +8,7 @@ mod chaos;
 mod clients;
 mod codegen;
 mod foreign;
+mod fuzz;
 mod kafka;
 mod lint;
 mod process;
@@ -73,6 +74,8 @@ enum Task {
     },
     /// Run three nodes with librdkafka, the Java client and franz-go under faults
     Chaos(chaos::Args),
+    /// Fuzz the decoders of frames, requests, batches, SASL and peer messages
+    Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
     Accept(accept::Args),
     /// Compare with a real Kafka: CPU per GB and latency, in one interleaved run; writes a page
@@ -104,6 +107,7 @@ fn main() -> ExitCode {
             record,
         } => clients::run_shown(against_kafka, bootstrap, cluster, only, record),
         Task::Chaos(args) => chaos::run_shown(&args),
+        Task::Fuzz(args) => fuzz::run(&args),
         Task::Accept(args) => accept::run_shown(&args),
         Task::Compare(args) => accept::run_compare(&args),
         Task::Kafka { what } => kafka::run(what),

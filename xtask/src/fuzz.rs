@@ -1,0 +1,69 @@
+//! `cargo xtask fuzz`: builds the targets in `fuzz/` with coverage counters and runs libFuzzer.
+//!
+//! Stable Rust has the counters but no sanitizer; the fuzzed crates have no `unsafe`. The corpus and
+//! the failing inputs stay in `target/fuzz`.
+
+use crate::process::{cargo, command, create_dir, run_shown_to_end, target};
+use clap::builder::PossibleValuesParser;
+
+const TARGETS: [&str; 5] = ["frames", "requests", "batches", "sasl", "peer"];
+
+const RUSTFLAGS: &str = "-Cpasses=sancov-module \
+    -Cllvm-args=-sanitizer-coverage-level=4 \
+    -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
+    -Cllvm-args=-sanitizer-coverage-pc-table \
+    -Cllvm-args=-sanitizer-coverage-trace-compares";
+
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The target to run; by default all, one after the other
+    #[arg(value_parser = PossibleValuesParser::new(TARGETS))]
+    target: Option<String>,
+    /// How long each target runs
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), String> {
+    let (folder, host) = (target().join("fuzz"), host()?);
+    // With an explicit target, build scripts are compiled without the flags.
+    let mut build = cargo([
+        "build",
+        "--manifest-path=fuzz/Cargo.toml",
+        "--target",
+        &host,
+    ]);
+    build.arg("--target-dir").arg(&folder);
+    run_shown_to_end(build.env("RUSTFLAGS", RUSTFLAGS))?;
+    let is_chosen = |name: &&str| args.target.as_deref().is_none_or(|only| only == *name);
+    for name in TARGETS.into_iter().filter(is_chosen) {
+        let corpus = folder.join("corpus").join(name);
+        create_dir(&corpus)?;
+        let program = folder.join(&host).join("debug").join(name);
+        let mut fuzzer = command(&program);
+        fuzzer
+            .arg(format!("-max_total_time={}", args.seconds))
+            .arg(format!("-artifact_prefix={}/{name}-", folder.display()))
+            .args([
+                "-timeout=20",
+                "-len_control=0",
+                "-verbosity=0",
+                "-print_funcs=0",
+                "-print_final_stats=1",
+            ])
+            .arg(corpus);
+        println!("fuzzing {name} for {} s", args.seconds);
+        run_shown_to_end(&mut fuzzer).map_err(|why| {
+            let program = program.display();
+            format!("{why}\nto repeat it, run {program} with the input file named above")
+        })?;
+    }
+    Ok(())
+}
+
+/// The target triple of this machine.
+fn host() -> Result<String, String> {
+    let output = command("rustc").args(["--print", "host-tuple"]).output();
+    let output = output.map_err(|error| format!("cannot run rustc: {error}"))?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
