@@ -44,7 +44,9 @@ impl Cluster {
         let wanted: Told = wanted.filter(|(_, nodes)| !nodes.is_empty()).collect();
         let is_named = |event: &str| expected.iter().any(|(name, _)| *name == event);
         let is_meant = |line: &str| {
-            let is_bad = matches!(level(line), Some("WARN" | "ERROR"));
+            // Nodes in network namespaces listen without authentication on other addresses than loopback.
+            let is_bad = matches!(level(line), Some("WARN" | "ERROR"))
+                && event(line) != Some("open_listener");
             event(line).is_some_and(|event| {
                 is_named(event) || (is_bad && !LATE.contains(&event) && !may.contains(&event))
             })
