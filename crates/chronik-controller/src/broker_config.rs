@@ -176,6 +176,20 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
 /// Read at start only. Kafka stores a dynamic value and ignores it; here it is refused.
 const OF_THE_AUTHORIZER: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 
+/// Chronik's own security settings, which a stored value would only seem to change.
+fn is_own_security_setting(name: &str) -> bool {
+    let own = name.split_once("chronik.").map_or("", |(_, own)| own);
+    let starts = [
+        "admin.",
+        "ssl.",
+        "sasl.",
+        "internal.tls",
+        "http.tls",
+        "http.metrics.",
+    ];
+    starts.iter().any(|start| own.starts_with(start))
+}
+
 /// Judges the dynamic configurations of one broker, or of all of them, as a broker of Kafka does.
 /// A name that is in no table is legal: a plug-in's.
 pub fn validate_broker<'a>(
@@ -191,7 +205,9 @@ pub fn validate_broker<'a>(
     };
     let mut fixed = having(|mode, _| mode == UpdateMode::ReadOnly);
     let names = configs.clone().map(|(name, _)| name);
-    fixed.extend(names.filter(|name| OF_THE_AUTHORIZER.contains(name)));
+    fixed.extend(
+        names.filter(|name| OF_THE_AUTHORIZER.contains(name) || is_own_security_setting(name)),
+    );
     if !fixed.is_empty() {
         return invalid(format!(
             "Cannot update these configs dynamically: [{}]",
@@ -385,5 +401,19 @@ mod tests {
             INVALID_REQUEST: Invalid value many for configuration num.io.threads: Not a number of type INT
             legal
             legal"#]].assert_eq(&text.join("\n"));
+    }
+
+    #[test]
+    fn own_security_settings_cannot_be_stored() {
+        for name in [
+            "chronik.internal.tls",
+            "chronik.admin.password",
+            "listener.name.x.chronik.ssl.key.location",
+        ] {
+            assert!(
+                validate_broker([(name, "x")].into_iter(), true).is_err(),
+                "{name}"
+            );
+        }
     }
 }

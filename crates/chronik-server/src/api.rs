@@ -285,6 +285,8 @@ pub(crate) enum Refused {
     Unencodable { api_key: ApiKey, error: EncodeError },
     /// This node has no metadata or no current ACLs yet; the client should try another broker.
     NoCluster,
+    /// An administrative request cannot be authorized, because the ACLs here may be outdated.
+    StaleAcls,
     /// A Produce with acks=0 failed. Closing the connection makes the client refresh its metadata.
     FailedWithoutResponse,
 }
@@ -303,6 +305,9 @@ impl fmt::Display for Refused {
                 write!(f, "cannot encode the {} response: {error}", api_key.name())
             }
             Self::NoCluster => f.write_str("this node has not joined a cluster yet"),
+            Self::StaleAcls => f.write_str(
+                "cannot authorize an administrative request: the metadata quorum has not confirmed this node's ACLs",
+            ),
             Self::FailedWithoutResponse => f.write_str("a Produce request with acks=0 failed"),
         }
     }
@@ -372,9 +377,9 @@ pub(crate) async fn admit(
         if !node.wait_for_acls(&principal).await {
             return Err(Refused::NoCluster);
         }
-        if api.needs.is_administrative() {
-            // A right that was revoked through another node must not change anything here.
-            node.wait_for_read_barrier().await;
+        // A right that was revoked through another node must not change anything here.
+        if api.needs.is_administrative(api_key) && !has_current_acls(&node).await {
+            return Err(Refused::StaleAcls);
         }
     }
     let quota = find_quota(&node, &connection, &principal, &header, request_bytes);
@@ -392,6 +397,21 @@ pub(crate) async fn admit(
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
     (api.call)(context, header, limits).await
+}
+
+/// Whether this node has applied all committed metadata. Waits as long as an election may take.
+async fn has_current_acls(node: &Arc<Broker>) -> bool {
+    const WAIT_MAX: Duration = Duration::from_secs(10);
+    const RETRY: Duration = Duration::from_millis(100);
+    let clock = &node.env.clock;
+    let deadline = clock.now() + WAIT_MAX;
+    while !node.wait_for_read_barrier().await {
+        if clock.now() >= deadline {
+            return false;
+        }
+        clock.sleep_until(clock.now() + RETRY).await;
+    }
+    true
 }
 
 /// The quotas of a request. Without any quota in the cluster this is a single check.

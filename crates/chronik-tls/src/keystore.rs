@@ -14,6 +14,8 @@ use crate::{pbe, pem, pkcs12};
 pub(crate) struct Entries {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) keys: Vec<Key>,
+    /// The positions of the certificates that a PKCS#12 store has only as part of a key's chain.
+    pub(crate) issuers: Vec<usize>,
 }
 
 /// A private key in one of its encodings.
@@ -44,7 +46,7 @@ impl Entries {
             _ if text.contains(pem::BEGIN) => pem::read(&text),
             _ if Certificate::parse(bytes).is_some() => Ok(Self {
                 certificates: vec![bytes.to_vec().into()],
-                keys: Vec::new(),
+                ..Self::default()
             }),
             _ => pkcs12::read(bytes, password),
         }?;
@@ -53,6 +55,15 @@ impl Entries {
             true => Ok(entries),
             false => Err(StoreError::Malformed),
         }
+    }
+
+    /// The certificates to trust. As in Java, the issuers of a store's own key are not among them.
+    pub(crate) fn into_trusted(self) -> Vec<CertificateDer<'static>> {
+        let is_trusted = |at: &usize| self.keys.is_empty() || !self.issuers.contains(at);
+        let all = self.certificates.into_iter().enumerate();
+        all.filter(|(at, _)| is_trusted(at))
+            .map(|(_, der)| der)
+            .collect()
     }
 
     /// The first key that has a certificate, with that certificate and its issuers. Of several

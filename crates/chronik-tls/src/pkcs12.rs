@@ -7,7 +7,7 @@
 
 use ring::hmac;
 
-use crate::der::{self, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
+use crate::der::{self, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE, SET};
 use crate::error::StoreError;
 use crate::keystore::{Entries, Key};
 use crate::pbe::{self, Purpose};
@@ -17,6 +17,8 @@ const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
 const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
 const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
+/// The attributes of a key's own certificate, and of one that keytool has imported as trusted.
+const OF_AN_ENTRY: [&str; 2] = ["1.2.840.113549.1.9.21", "2.16.840.1.113894.746875.1.1"];
 
 /// Without a password the integrity is not checked, as in Java.
 pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries> {
@@ -63,6 +65,14 @@ fn read_bags(bags: &[u8], entries: &mut Entries) -> der::Result<()> {
                 let mut value = Der(value).sequence()?;
                 value.oid()?;
                 let certificate = value.enter(CONTEXT)?.take(OCTET_STRING)?;
+                let mut attributes = Der(bag.optional(SET)?.unwrap_or_default());
+                let mut is_entry = false;
+                while !attributes.is_empty() {
+                    is_entry |= OF_AN_ENTRY.contains(&attributes.sequence()?.oid()?.as_str());
+                }
+                if !is_entry {
+                    entries.issuers.push(entries.certificates.len());
+                }
                 entries.certificates.push(certificate.to_vec().into());
             }
             _ => {}

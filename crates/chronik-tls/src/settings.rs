@@ -143,9 +143,10 @@ impl TlsSettings {
         };
         let password = self.truststore_password.as_deref();
         let entries = store.read("trust store", "ssl.truststore.password", password)?;
-        match entries.certificates.is_empty() {
+        let trusted = entries.into_trusted();
+        match trusted.is_empty() {
             true => Err(TlsError(format!("there is no certificate in {store}"))),
-            false => Ok(Some(entries.certificates)),
+            false => Ok(Some(trusted)),
         }
     }
 }

@@ -93,11 +93,14 @@ impl<R: Request> Access<R> {
 }
 
 impl Needs {
-    /// Whether the API creates, alters or deletes topics or the cluster's state.
-    pub(super) fn is_administrative(self) -> bool {
+    /// Whether the API creates, alters or deletes topics, groups, credentials or the cluster's state.
+    pub(super) fn is_administrative(self, api_key: ApiKey) -> bool {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
-        let operation = self.cluster.or(self.topics);
-        matches!(operation, Some(Alter | AlterConfigs | Create | Delete))
+        let operation = self.cluster.or(self.groups).or(self.topics);
+        // RecoverQuorum is sent when there is no quorum to ask.
+        api_key == ApiKey::CreateDelegationToken
+            || (api_key != ApiKey::RecoverQuorum
+                && matches!(operation, Some(Alter | AlterConfigs | Create | Delete)))
     }
 }
 

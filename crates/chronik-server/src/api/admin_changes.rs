@@ -9,6 +9,7 @@ use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ElectionType, ItemResult, Operation,
     PartitionResults, Plan, Requester, TopicRef,
 };
+use chronik_io::task;
 use chronik_types::{ErrorCode, Principal};
 
 use super::Context;
@@ -21,22 +22,35 @@ impl Context {
         request: ControllerRequest,
         timeout_ms: i32,
     ) -> Result<ControllerResponse, ApiError> {
-        let requester = self.requester();
-        let changes = requester.as_ref().map(|_| requested(&request));
-        let result = self.node.submit_for(requester, request, timeout_ms).await;
-        if let Some(changes) = changes {
-            let outcomes = result.as_ref().map_err(|e| e.code).and_then(outcomes);
-            for (index, change) in changes.iter().enumerate() {
-                let outcome = match &outcomes {
-                    Ok(outcomes) => outcomes.of(index, change),
-                    Err(code) => Err(*code),
-                };
-                self.audit_change(&change.text, outcome);
-            }
-            if let Ok(ControllerResponse::DeleteAcls(Ok(matches))) = &result {
-                for acl in matches.iter().flatten() {
-                    self.audit_change(&format!("delete ACL {acl}"), Ok(()));
-                }
+        if !self.is_audited() {
+            return self.node.submit_for(None, request, timeout_ms).await;
+        }
+        // The change itself may end the connection, by deleting the client's user.
+        let context = self.clone();
+        task::detached(async move { context.submit_audited(request, timeout_ms).await }).await
+    }
+
+    async fn submit_audited(
+        &self,
+        request: ControllerRequest,
+        timeout_ms: i32,
+    ) -> Result<ControllerResponse, ApiError> {
+        let changes = requested(&request);
+        let result = self
+            .node
+            .submit_for(self.requester(), request, timeout_ms)
+            .await;
+        let outcomes = result.as_ref().map_err(|e| e.code).and_then(outcomes);
+        for (index, change) in changes.iter().enumerate() {
+            let outcome = match &outcomes {
+                Ok(outcomes) => outcomes.of(index, change),
+                Err(code) => Err(*code),
+            };
+            self.audit_change(&change.text, outcome);
+        }
+        if let Ok(ControllerResponse::DeleteAcls(Ok(matches))) = &result {
+            for acl in matches.iter().flatten() {
+                self.audit_change(&format!("delete ACL {acl}"), Ok(()));
             }
         }
         result

@@ -108,6 +108,11 @@ impl Handler for Fetch {
             }
             outcome = plan.read_authorized(&context).await;
         }
+        if outcome.bytes > 0 && quota.is_some_and(|quota| quota.admit_fetch().is_none()) {
+            // Other fetches of this client have used up the quota meanwhile.
+            let session = begun.session.filter(|_| begun.incremental);
+            return respond(&context, session.unwrap_or(0), Outcome::default());
+        }
         plan.count_sent(&outcome);
         if let Some(session) = begun.session {
             let answers = &mut outcome.answers;

@@ -27,7 +27,16 @@ impl Context {
             return self.submit(request, timeout_ms).await;
         };
         let charges = charge(self, quota, &mut request);
-        let mut response = self.submit(request, timeout_ms).await?;
+        let mut response = self
+            .submit(request, timeout_ms)
+            .await
+            .inspect_err(|error| {
+                // A request that timed out is still carried out; with a timeout of 0 every one would be free.
+                if error.code != ErrorCode::RequestTimedOut {
+                    let charged = charges.by_topic.values().flatten();
+                    charged.for_each(|partitions| quota.refund_mutations(*partitions));
+                }
+            })?;
         let by_name = |name: &String| TopicRef::Name(name.clone());
         let to_name = |topic| match topic {
             TopicRef::Name(name) => name,

@@ -266,7 +266,10 @@ impl Writer<'_> {
         });
         let response = match found {
             // A client without the right must not affect the producer that its batch names.
-            Err(code @ ErrorCode::TopicAuthorizationFailed) => {
+            Err(
+                code @ (ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed),
+            ) => {
                 return failed(data.index, code, None);
             }
             Err(code) => failed(data.index, code, None),

@@ -22,6 +22,8 @@ use crate::security::sasl::{CredentialSource, Identity, keys, plain};
 use crate::settings::sasl::Mechanism;
 use crate::telemetry::health::Stage;
 
+/// A longer PLAIN message is refused before it waits for a key derivation.
+const PLAIN_BYTES_MAX: usize = 4096;
 /// How long a login waits for a starting node before it uses the credentials that the node has.
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a failed login waits for a read barrier that confirms it, and the pause between attempts.
@@ -58,6 +60,18 @@ struct Snapshot {
     is_current: bool,
 }
 
+impl Snapshot {
+    /// The source of a login with a stored credential.
+    fn source(&self, user: &str, mechanism: ScramMechanism) -> CredentialSource {
+        let unconfirmed = self
+            .stored
+            .scram(user, mechanism)
+            .filter(|_| !self.is_current);
+        let key = unconfirmed.map(|credential| credential.stored_key.clone());
+        CredentialSource::Scram(user.to_owned(), mechanism, key)
+    }
+}
+
 /// A login attempt, for the audit log and the metrics.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt<'a> {
@@ -84,6 +98,9 @@ impl Exchange {
     ) -> Result<Step, Failure> {
         match std::mem::replace(&mut self.state, State::Failed(Failure::Malformed)) {
             State::Start(Mechanism::Plain) => {
+                if message.len() > PLAIN_BYTES_MAX {
+                    return Err(Failure::Malformed);
+                }
                 let (user, password) = plain::parse(message)?;
                 self.claim(user);
                 let identity = node.check_password(Some(listener), address, user, password);
@@ -93,7 +110,7 @@ impl Exchange {
                 let first = ClientFirst::parse(message)?;
                 self.claim(&first.user);
                 let snapshot = node.read_credentials().await;
-                let (challenge, identity) = node.challenge(&snapshot.stored, mechanism, first);
+                let (challenge, identity) = node.challenge(&snapshot, mechanism, first);
                 let message = challenge.message.clone();
                 self.state = State::Challenged(Box::new(challenge), identity, snapshot);
                 Ok(Step::Challenge(message))
@@ -164,7 +181,7 @@ impl Broker {
             .check(&snapshot.stored, address, user, password)
             .await
         {
-            Ok(mechanism) => Ok(identity(CredentialSource::Scram(user.into(), mechanism))),
+            Ok(mechanism) => Ok(identity(snapshot.source(user, mechanism))),
             Err(Failure::InvalidCredentials) => Err(self.confirm_failure(&snapshot).await),
             Err(failure) => Err(failure),
         }
@@ -226,11 +243,11 @@ impl Broker {
 
     fn challenge(
         &self,
-        stored: &Credentials,
+        snapshot: &Snapshot,
         mechanism: ScramMechanism,
         first: ClientFirst,
     ) -> (Challenge, Option<Identity>) {
-        let name = &first.user;
+        let (stored, name) = (&snapshot.stored, &first.user);
         let (credential, identity) = if first.is_token {
             // A token that another secret key signed is no longer valid.
             let config = self.config.sasl.tokens.as_ref();
@@ -250,7 +267,7 @@ impl Broker {
         } else {
             let identity = Identity {
                 principal: Principal::user(name),
-                source: CredentialSource::Scram(name.clone(), mechanism),
+                source: snapshot.source(name, mechanism),
                 expiry: None,
             };
             let credential = keys::credential_or_decoy(stored, name, mechanism);

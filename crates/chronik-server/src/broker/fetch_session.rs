@@ -26,7 +26,7 @@ use crate::resources::memory_budget::{Budget, Reservation};
 
 /// A session idle for this long may make room for another.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
-/// Charged for each partition of a session.
+/// Charged for each partition of a session, besides its copy of the topic's name.
 const PARTITION_BYTES: usize = 256;
 
 /// One partition's part of a Fetch response.
@@ -226,7 +226,7 @@ fn charged(
 ) -> Option<(Reservation, BTreeMap<FetchKey, Cached>)> {
     let own = budget.try_reserve_spare(PARTITION_BYTES)?;
     let partitions = wanted.iter().map(|(key, request)| {
-        let cached = Cached::new(budget, request.clone())?;
+        let cached = Cached::new(budget, key, request.clone())?;
         Some((key.detached(), cached))
     });
     Some((own, partitions.collect::<Option<_>>()?))
@@ -261,7 +261,7 @@ impl Session {
                 None => {
                     // Kafka has no error for "no memory"; an unknown session makes the client
                     // begin anew.
-                    let cached = Cached::new(budget, request);
+                    let cached = Cached::new(budget, &key, request);
                     let cached = cached.ok_or(ErrorCode::FetchSessionIdNotFound)?;
                     self.partitions.insert(key.detached(), cached);
                 }
@@ -297,11 +297,11 @@ impl Session {
 
 impl Cached {
     /// `None` without room for it.
-    fn new(budget: &Budget, request: FetchPartition) -> Option<Self> {
+    fn new(budget: &Budget, key: &FetchKey, request: FetchPartition) -> Option<Self> {
         Some(Self {
             request,
             answered: None,
-            _charged: budget.try_reserve_spare(PARTITION_BYTES)?,
+            _charged: budget.try_reserve_spare(PARTITION_BYTES + key.topic.len())?,
         })
     }
 
@@ -499,6 +499,14 @@ mod tests {
         assert_eq!(other(60), None, "there is no room");
         assert!(other(122).is_some(), "the idle one makes room");
         drop(all);
+    }
+
+    #[test]
+    fn a_long_topic_name_is_charged_for_every_partition() {
+        let partitions: Vec<i32> = (0..100).collect();
+        let mut long = request(0, 0, &partitions);
+        long.topics[0].topic = "x".repeat(30_000).into();
+        assert_eq!(Table::new(1).begin(0, long).unwrap().session, None);
     }
 
     #[test]

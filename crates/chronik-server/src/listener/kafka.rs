@@ -191,7 +191,7 @@ async fn serve(
     }
     if matches!(
         end,
-        End::Refused(Refused::NoCluster) | End::Login(Failure::Unavailable(_))
+        End::Refused(Refused::NoCluster | Refused::StaleAcls) | End::Login(Failure::Unavailable(_))
     ) {
         // franz-go takes an orderly close after its first request for missing SASL, and gives up.
         connection.writer.reset();

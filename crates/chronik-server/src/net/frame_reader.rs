@@ -199,20 +199,23 @@ impl FrameReader {
     }
 
     /// The next frame of a raw SASL exchange, which may be shorter than any request. Not cancel-safe.
-    pub(crate) async fn next_raw(&mut self) -> Result<Bytes, ReadEnd> {
+    pub(crate) async fn next_raw(
+        &mut self,
+    ) -> Result<(Bytes, Option<RequestReservation>), ReadEnd> {
         let size = self.socket.read_u32().await.map_err(ReadEnd::Io)?;
         if size as usize >= SMALLEST_FRAME {
             self.head[..4].copy_from_slice(&size.to_be_bytes());
             self.head_filled = 4;
             self.pace = SenderPace::new(self.clock.now());
-            return Ok(self.next().await?.bytes);
+            let frame = self.next().await?;
+            return Ok((frame.bytes, Some(frame.reservation)));
         }
         let mut bytes = vec![0; size as usize];
         self.socket
             .read_exact(&mut bytes)
             .await
             .map_err(ReadEnd::Io)?;
-        Ok(bytes.into())
+        Ok((bytes.into(), None))
     }
 
     async fn fill_head(&mut self) -> Result<(), ReadEnd> {

@@ -121,8 +121,8 @@ pub(crate) struct Identity {
 /// Where the credential of a login is kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum CredentialSource {
-    /// The metadata log has it for this user.
-    Scram(String, ScramMechanism),
+    /// The metadata log has it for this user. With its stored key, if the metadata may have been outdated.
+    Scram(String, ScramMechanism, Option<SecretBytes>),
     /// The metadata log has the delegation token with this id.
     DelegationToken(String),
     /// In `sasl.jaas.config`, or with an identity provider.
@@ -130,10 +130,17 @@ pub(crate) enum CredentialSource {
 }
 
 impl CredentialSource {
-    /// Whether the credential was deleted or has expired. A changed password does not count.
+    /// Whether the credential was deleted or has expired. A changed password counts only if the login
+    /// may have come after the change.
     pub(crate) fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
         match self {
-            Self::Scram(user, mechanism) => stored.scram(user, *mechanism).is_none(),
+            Self::Scram(user, mechanism, unconfirmed) => {
+                stored.scram(user, *mechanism).is_none_or(|now| {
+                    unconfirmed
+                        .as_ref()
+                        .is_some_and(|key| *key != now.stored_key)
+                })
+            }
             Self::DelegationToken(id) => stored.token(id).is_none_or(|t| t.is_expired(now)),
             Self::External => false,
         }

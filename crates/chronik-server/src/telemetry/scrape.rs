@@ -111,6 +111,9 @@ impl Family {
             Value::Integer(count) if matches!(self.kind, MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(&count.unsigned_abs(), None)
             }
+            Value::Float(total) if matches!(self.kind, MetricType::Counter) => {
+                encoder.encode_counter::<NoLabelSet, _, u64>(total, None)
+            }
             Value::Integer(value) => encoder.encode_gauge(value),
             Value::Float(value) => encoder.encode_gauge(value),
             Value::Histogram { sum, buckets } => {
@@ -147,6 +150,15 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_counter_of_seconds_has_the_suffix_of_a_counter() {
+        let mut scrape = Scrape::default();
+        scrape
+            .family(MetricType::Counter, "seconds", "")
+            .add(&[], 1.5);
+        assert!(scrape.encode().contains("\nchronik_seconds_total 1.5\n"));
+    }
 
     #[test]
     fn a_label_value_cannot_end_its_quotes_or_its_line() {

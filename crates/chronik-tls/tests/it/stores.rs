@@ -60,6 +60,8 @@ fn the_stores_of_openssl_and_keytool_are_read() {
         ("node.pem", "node-key-aes.pem", "", &chain[..1]),
         ("node.pem", "node-key-3des.pem", "", &chain[..1]),
         ("keytool.p12", "", "trust.p12", &["CN=localhost", "CN=root"]),
+        // As a trust store, a key store does not vouch for what its own issuers have signed.
+        ("", "", "openssl.p12", &chain[..1]),
     ] {
         let read = subjects(&settings(keystore, key, truststore));
         assert_eq!(read.unwrap(), expected, "{keystore} {key}");

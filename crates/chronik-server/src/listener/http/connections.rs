@@ -74,12 +74,10 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
             let (mut read, write) = socket.into_split();
             let halves = match tls {
                 Some(tls) => match tls.context.accept(read, write).await {
-                    Ok(established) => {
-                        let principal = established
-                            .peer_subject
-                            .and_then(|subject| tls.principal(&subject));
-                        Ok((established.reader, established.writer, principal))
-                    }
+                    Ok(established) => match established.peer_subject.map(|name| tls.principal(&name)) {
+                        Some(None) => Err("no rule of ssl.principal.mapping.rules matches the client's certificate".to_owned()),
+                        principal => Ok((established.reader, established.writer, principal.flatten())),
+                    },
                     Err(HandshakeError::Closed) => return,
                     Err(error) => Err(error.to_string()),
                 },

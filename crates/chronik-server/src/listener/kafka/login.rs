@@ -24,6 +24,7 @@ use super::{Connection, End};
 use crate::api::{self, Answer, Refused};
 use crate::broker::authentication::{Attempt, Exchange, Step};
 use crate::net::{Frame, Reply};
+use crate::resources::request_budget::RequestReservation;
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::sessions::{Registration, Revocation};
 use crate::security::sasl::{CredentialSource, Identity};
@@ -236,7 +237,8 @@ impl Connection {
         let (mechanism, lifetime_max, is_raw) = self.handshake(config, handshake).await?;
         let (_, exchange) = (progress.chosen).insert((mechanism, Exchange::new(mechanism)));
         loop {
-            let (header, message) = self.next_message(is_raw).await?;
+            // The step may wait, and the message stays charged meanwhile.
+            let (header, message, _reservation) = self.next_message(is_raw).await?;
             progress.received = node.env.clock.now();
             let step = exchange.step(&node, (&info.listener, info.peer.ip()), &message);
             let step = step
@@ -284,7 +286,8 @@ impl Connection {
         config: &SaslListener,
         frame: Frame,
     ) -> Result<(Mechanism, Option<Duration>, bool), Stop> {
-        let (header, request) = self.decode::<SaslHandshakeRequest>(frame)?;
+        let (header, request) = self.decode::<SaslHandshakeRequest>(&frame)?;
+        drop(frame);
         let enabled = config.mechanisms.iter();
         let mut response = SaslHandshakeResponse {
             error_code: ErrorCode::None.code(),
@@ -303,15 +306,18 @@ impl Connection {
     }
 
     /// The client's next SASL message; a raw frame has no header.
-    async fn next_message(&mut self, is_raw: bool) -> Result<(Option<Header>, Bytes), Stop> {
+    async fn next_message(
+        &mut self,
+        is_raw: bool,
+    ) -> Result<(Option<Header>, Bytes, Option<RequestReservation>), Stop> {
         if is_raw {
-            let message = self.reader.next_raw().await.map_err(End::Read)?;
+            let (message, reservation) = self.reader.next_raw().await.map_err(End::Read)?;
             self.node.metrics.bytes_in(message.len());
-            return Ok((None, message));
+            return Ok((None, message, reservation));
         }
         let frame = self.reader.next().await.map_err(End::Read)?;
         if frame.api_key == ApiKey::SaslHandshake.code() {
-            let (header, _) = self.decode::<SaslHandshakeRequest>(frame)?;
+            let (header, _) = self.decode::<SaslHandshakeRequest>(&frame)?;
             let response = SaslHandshakeResponse {
                 error_code: ErrorCode::IllegalSaslState.code(),
                 mechanisms: Vec::new(),
@@ -319,8 +325,8 @@ impl Connection {
             let response = self.encode(header, &response)?;
             return Err(Stop::Failed(Failure::UnexpectedRequest, Some(response)));
         }
-        let (header, request) = self.decode::<SaslAuthenticateRequest>(frame)?;
-        Ok((Some(header), request.auth_bytes))
+        let (header, request) = self.decode::<SaslAuthenticateRequest>(&frame)?;
+        Ok((Some(header), request.auth_bytes, Some(frame.reservation)))
     }
 
     /// A re-authentication keeps the mechanism and the principal.
@@ -347,7 +353,7 @@ impl Connection {
         Stop::Failed(failure, response)
     }
 
-    fn decode<R: Request>(&self, frame: Frame) -> Result<(Header, R), Stop> {
+    fn decode<R: Request>(&self, frame: &Frame) -> Result<(Header, R), Stop> {
         self.node.metrics.bytes_in(frame.bytes.len());
         let header = decode_request_header(&frame.bytes).ok();
         let header = header.filter(|h| h.api_key == R::KEY && R::VERSIONS.contains(&h.version));

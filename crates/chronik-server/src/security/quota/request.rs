@@ -128,9 +128,12 @@ impl RequestQuota {
     /// Takes back recorded partitions that were not created or deleted after all.
     pub(crate) fn refund_mutations(&self, partitions: u32) {
         let key = QuotaKey::ControllerMutationRate;
-        self.update(key, &self.quotas.mutations, |tokens, now, limit| {
+        let throttle = self.update(key, &self.quotas.mutations, |tokens, now, limit| {
             tokens.take(now, -f64::from(partitions), limit);
+            tokens.throttle(now, limit, self.quotas.windows.mutations)
         });
+        self.state.lock().throttle.take_if(|(_, of)| *of == key);
+        self.raise_throttle(key, throttle);
     }
 
     /// Runs `work`, and adds its duration to the request's thread time.
@@ -293,6 +296,14 @@ mod tests {
         let exempt = request("a", "x");
         exempt.exempt_thread_time();
         assert_eq!(exempt.record_thread_time(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refund_takes_back_the_throttle() {
+        let quota = requests(&[(QuotaKey::ControllerMutationRate, 1.0)])("a", "x");
+        quota.record_mutations(1000);
+        quota.refund_mutations(1000);
+        assert_eq!(quota.enforce(&Mute::default()), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
