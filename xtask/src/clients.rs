@@ -112,7 +112,8 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
         true => run_open(options, log),
         false => Ok(()),
     };
-    open.and(secured::run(options, log))
+    let secured = secured::run(options, log);
+    open.and(secured)
 }
 
 /// The tests on a broker without security.

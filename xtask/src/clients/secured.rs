@@ -86,7 +86,8 @@ fn run_in(dir: &Path, options: &Options, log: &Path) -> Result<(), String> {
         .setting("advertised.listeners", listeners)
         .start()?;
     let driven = drive(&plaintext.address.to_string());
-    driven.and(stop(node))
+    let stopped = stop(node);
+    driven.and(stopped)
 }
 
 /// The security section of a `server.properties`.

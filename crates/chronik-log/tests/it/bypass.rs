@@ -9,7 +9,7 @@ use chronik_types::{Durability, Offset};
 
 use crate::support::*;
 
-const LARGE: [u8; 20_000] = [7; 20_000];
+static LARGE: [u8; 20_000] = [7; 20_000];
 const A_WHILE: Duration = Duration::from_secs(1);
 
 /// The logs `large-0` and `small-0`, with a journal that knows them and has a file to switch to.
