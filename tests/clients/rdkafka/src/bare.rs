@@ -82,7 +82,12 @@ pub(crate) fn receive(mut args: Args) -> Result<(), String> {
 
 /// When the journal is synced and who does it.
 trait Durability: Sized {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self>;
+    fn start(
+        journal: File,
+        segments: Vec<File>,
+        answers: TcpStream,
+        in_flight: usize,
+    ) -> std::io::Result<Self>;
     /// A piece has been written to the journal; may wait.
     fn journaled(&mut self) -> Outcome;
     /// A segment holds 8 MiB that no sync covers.
@@ -106,7 +111,12 @@ fn receive_with<D: Durability>(
     let (mut stream, _) = listener.accept()?;
     stream.set_nodelay(true)?;
     let copies: std::io::Result<Vec<File>> = segments.iter().map(File::try_clone).collect();
-    let mut durability = start(journal.try_clone()?, copies?, stream.try_clone()?, shape.in_flight)?;
+    let mut durability = start(
+        journal.try_clone()?,
+        copies?,
+        stream.try_clone()?,
+        shape.in_flight,
+    )?;
     let (before, began) = (Cpu::now()?, Instant::now());
     let mut piece = vec![0; shape.request_bytes];
     // The sum is printed, or the compiler could leave the checksums out.
@@ -189,7 +199,12 @@ impl Fixed {
 }
 
 impl Durability for Fixed {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self> {
+    fn start(
+        journal: File,
+        segments: Vec<File>,
+        answers: TcpStream,
+        in_flight: usize,
+    ) -> std::io::Result<Self> {
         Ok(Self {
             journal,
             segments,
@@ -283,7 +298,12 @@ impl Shared {
 }
 
 impl Durability for Window {
-    fn start(journal: File, segments: Vec<File>, answers: TcpStream, in_flight: usize) -> std::io::Result<Self> {
+    fn start(
+        journal: File,
+        segments: Vec<File>,
+        answers: TcpStream,
+        in_flight: usize,
+    ) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let (full, to_sync) = channel();
         // Both threads end with the process: nothing waits for a piece that does not come.
@@ -297,7 +317,11 @@ impl Durability for Window {
             let result = sync_segments(&segments, &to_sync);
             syncer.change(|progress| progress.failure = result.err());
         });
-        Ok(Self { shared, full, in_flight: in_flight as u64 })
+        Ok(Self {
+            shared,
+            full,
+            in_flight: in_flight as u64,
+        })
     }
 
     fn journaled(&mut self) -> Outcome {
