@@ -67,7 +67,10 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() 
     assert_nodes_clean(11..=20);
 }
 
-fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
+/// Runs the seeds, and further ones until the rare events below have occurred: which seeds have them
+/// changes with every change of timing. All seeds that run must be clean.
+fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
+    let further = seeds.start() + 1000..=seeds.end() + 1000;
     let (mut snapshots, mut compacted, mut large) = (0, false, false);
     let mut unseen = vec![
         "compacted",
@@ -76,7 +79,10 @@ fn assert_clusters_clean(seeds: impl Iterator<Item = u64>) {
         "resetting",
         "unclean_leader",
     ];
-    for seed in seeds {
+    for seed in seeds.chain(further.clone()) {
+        if further.contains(&seed) && unseen.is_empty() && large && snapshots > 0 && compacted {
+            break;
+        }
         let report = cluster(seed);
         snapshots += report.snapshots_installed;
         compacted |= report.keys_compacted;
