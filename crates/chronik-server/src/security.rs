@@ -1,4 +1,4 @@
-//! Who a client is and what it may do.
+//! Client authentication (TLS and SASL), quotas and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod quota;
