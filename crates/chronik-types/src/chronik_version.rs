@@ -11,11 +11,13 @@ pub enum ChronikVersion {
     Operations = 2,
     /// ACLs, SCRAM credentials, delegation tokens and client quotas.
     Security = 3,
+    /// Transactions: control batches, `__transaction_state` and the peer messages of its coordinator.
+    Transactions = 4,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Security;
+    pub const NEWEST: Self = Self::Transactions;
 }

@@ -10,6 +10,7 @@ mod id;
 mod security;
 mod time;
 mod topic_name;
+mod transaction;
 
 pub use chronik_version::ChronikVersion;
 pub use error_code::ErrorCode;
@@ -21,3 +22,6 @@ pub use id::{
 pub use security::{Principal, SecurityProtocol};
 pub use time::{Instant, Timestamp};
 pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};
+pub use transaction::{
+    IsolationLevel, TRANSACTION_STATE, TransactionMarker, TransactionResult, TransactionVersion,
+};

@@ -46,6 +46,30 @@ pub enum BrokenVariant {
     CommitBeforeReplication,
     /// Compaction drops the last record of a key too.
     CompactionDropsLastValue,
+    /// The leader appends a verified batch although a marker has removed its verification guard.
+    NoVerificationGuard,
+    /// The leader appends a transactional batch without asking the coordinator.
+    NoPartitionVerification,
+    /// Markers are sent before the prepare record is replicated.
+    MarkerBeforePrepareDurable,
+    /// A new coordinator does not send the markers of prepared transactions again.
+    MarkersNotResent,
+    /// A transaction's offsets are visible before its marker.
+    OffsetsVisibleBeforeMarker,
+    /// OffsetFetch ignores `require_stable`.
+    RequireStableIgnored,
+    /// `read_committed` consumers read up to the high watermark.
+    ReadPastLastStableOffset,
+    /// A fetch looks for aborted transactions only in the segment that it reads.
+    AbortsOfLaterSegmentsIgnored,
+    /// InitProducerId does not abort the open transaction of the previous producer.
+    ZombieNotFenced,
+    /// The coordinator accepts an EndTxn of an older epoch for the current transaction.
+    StaleEndTxnAccepted,
+    /// The coordinator never aborts a transaction that has timed out.
+    NoTransactionTimeout,
+    /// Recovery forgets the open transactions of a partition.
+    OpenTransactionsLost,
 }
 
 #[cfg(not(feature = "sim"))]
