@@ -13,6 +13,7 @@ mod error;
 #[cfg(test)]
 mod fake;
 mod fetcher;
+pub mod health;
 mod metadata;
 mod pool;
 mod producer;

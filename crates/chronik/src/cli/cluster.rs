@@ -6,13 +6,10 @@
 mod address;
 mod can_restart;
 mod elect_leaders;
-mod health;
 mod moves;
 mod nodes;
 pub(super) mod operate;
-mod overview;
 mod partitions;
-mod quorum;
 mod recover;
 mod status;
 mod upgrade;

@@ -1,6 +1,7 @@
 //! The commands that move replicas between nodes: `rebalance`, `reassign`, and `moves`, which lists,
 //! follows and cancels all moves.
 
+use chronik_client::health::moved_bytes;
 use chronik_client::{Client, ClientOptions, IfMissing, MoveProgress, Operation, Operations};
 use chronik_types::{NodeId, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -140,16 +141,10 @@ async fn list(client: &Client, as_json: bool) -> Outcome {
     out.flush()
 }
 
-/// The bytes that the moves have copied, and those that they copy in all.
-pub(super) fn bytes(moves: &[MoveProgress]) -> (u64, u64) {
-    let copied = moves.iter().map(|m| m.copied_bytes.min(m.planned.bytes));
-    (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())
-}
-
 /// The number of moves and their bytes, in a line.
 pub(super) fn summary(moves: &[MoveProgress]) -> String {
     let running = moves.iter().filter(|progress| progress.started).count();
-    let (copied, total) = bytes(moves);
+    let (copied, total) = moved_bytes(moves);
     let mut text = format!("{running} running, {} queued", moves.len() - running);
     match moves.iter().filter(|m| m.stall.is_some()).count() {
         0 => {}
@@ -215,7 +210,7 @@ fn json(operations: &Operations) -> Value {
     let leaving = leaving.map(
         |(id, node)| json!({ "node": id.get(), "replicas": node.replicas, "stall": node.stall }),
     );
-    let (copied, total) = bytes(&operations.moves);
+    let (copied, total) = moved_bytes(&operations.moves);
     json!({
         "moves": moves.collect::<Vec<_>>(),
         "bytes": total,

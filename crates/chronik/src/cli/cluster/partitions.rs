@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use chronik_client::health::Ailing;
 use chronik_types::{NodeId, PartitionId};
 
 use super::super::output::{node_ids, table};
-use super::health::Ailing;
 
 /// Rows of a table.
 const SHOWN: usize = 50;
@@ -98,9 +98,9 @@ fn ranges(partitions: &[PartitionId]) -> String {
 #[cfg(test)]
 mod tests {
     use chronik_client::ReplicatedPartition;
+    use chronik_client::health::State;
     use expect_test::expect;
 
-    use super::super::health::State;
     use super::*;
 
     fn ailing(topic: &str, partition: i32, replicas: [i32; 3]) -> Ailing {

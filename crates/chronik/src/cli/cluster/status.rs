@@ -7,13 +7,11 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use chronik_client::{
-    Client, ClientError, ClientOptions, ConnectionOptions, DrainState, NodeState,
-};
+use chronik_client::health::{CONTROLLER, Health, Overview, Status, Voters, drain, span};
+use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, NodeState};
 use chronik_io::{Clock, ExitCode};
-use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
@@ -22,11 +20,7 @@ use super::super::output::{Output, size, table};
 use super::super::start::signals;
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
-use super::health::{Ailing, Health, span};
-use super::overview::{Node, Overview};
-use super::quorum::Voters;
-use super::upgrade::Levels;
-use super::{address, explain_at, moves, partitions};
+use super::{address, explain_at, moves, partitions, words};
 use crate::logging::rfc3339;
 
 /// Between two looks of `--watch`.
@@ -35,8 +29,6 @@ const WATCH: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(250);
 /// Empties a terminal and begins at its top.
 const CLEAR: &[u8] = b"\x1b[2J\x1b[H";
-/// The role of the metadata quorum's leader.
-const CONTROLLER: &str = "controller";
 
 const HELP: &str = "\
 Node columns:
@@ -118,11 +110,11 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let mut out = Output::new();
     seen.print(&mut out, args)?;
     out.flush()?;
-    match seen.health.is_good() {
+    match seen.0.health.is_good() {
         true => Ok(()),
         false => Err(Failure::new(
             ExitCode::Failure,
-            format!("not healthy: {}", seen.health.problems.join("; ")),
+            format!("not healthy: {}", seen.0.health.problems.join("; ")),
         )),
     }
 }
@@ -154,7 +146,7 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
         }
         if as_json {
             let mut told = match look {
-                Ok(seen) => seen.json(),
+                Ok(seen) => seen.0.json(),
                 Err(failure) => json!({ "healthy": false, "problems": [failure.message] }),
             };
             told["time"] = json!(now);
@@ -193,12 +185,12 @@ impl Looker<'_> {
                 self.client.insert(client)
             }
         };
-        let overview = Overview::take(client, &self.target.addresses).await?;
+        let overview = Overview::take(client, &self.target.addresses, words).await?;
         let mut health = Health::of(&overview);
         if let Some(nodes) = self.args.get_one::<u16>("nodes") {
             health.expect(usize::from(*nodes), &overview);
         }
-        Ok(Seen { overview, health })
+        Ok(Seen(Status { overview, health }))
     }
 
     /// The first look at a healthy cluster, or the last one in time.
@@ -208,7 +200,7 @@ impl Looker<'_> {
         loop {
             let look = tokio::time::timeout_at(deadline, self.try_look()).await;
             match look {
-                Ok(Ok(seen)) if seen.health.is_good() => return Ok(seen),
+                Ok(Ok(seen)) if seen.0.health.is_good() => return Ok(seen),
                 // Waiting does not help with wrong credentials or a missing right.
                 Ok(Err(error)) if advice::explain(&error).is_some() => {
                     return Err(self.explain(&error));
@@ -243,22 +235,19 @@ fn impatient() -> ClientOptions {
 }
 
 /// A cluster and what to think of it.
-struct Seen {
-    overview: Overview,
-    health: Health,
-}
+struct Seen(Status);
 
 impl Seen {
     fn print(&self, out: &mut Output, args: &ArgMatches) -> Result<(), Failure> {
         match args.get_flag("json") {
-            true => out.json(&self.json()),
+            true => out.json(&self.0.json()),
             false => out.line(&self.text()),
         }
     }
 
     fn text(&self) -> String {
-        let overview = &self.overview;
-        let verdict = match self.health.is_good() {
+        let overview = &self.0.overview;
+        let verdict = match self.0.health.is_good() {
             true => "healthy",
             false => "NOT healthy",
         };
@@ -283,12 +272,12 @@ impl Seen {
             let lines = lines.iter().map(|line| format!("{title}: {line}\n"));
             lines.collect::<String>()
         };
-        text += &section("problem", &self.health.problems);
-        text += &section("warning", &self.health.warnings);
-        text += &section("note", &self.health.remarks);
+        text += &section("problem", &self.0.health.problems);
+        text += &section("warning", &self.0.health.warnings);
+        text += &section("note", &self.0.health.remarks);
         text += &format!("\n{}", self.nodes_table());
-        if !self.health.partitions.is_empty() {
-            text += &format!("\n\n{}", partitions::text(&self.health.partitions));
+        if !self.0.health.partitions.is_empty() {
+            text += &format!("\n\n{}", partitions::text(&self.0.health.partitions));
         }
         text
     }
@@ -304,23 +293,23 @@ impl Seen {
             "CLOCK SKEW",
             "DISK FREE",
         ];
-        let has_operations = self.overview.operations.is_some();
+        let has_operations = self.0.overview.operations.is_some();
         if has_operations {
             header.extend(["VERSION", "MODE"]);
         }
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        let rows = self.overview.nodes.iter().map(|(id, node)| {
+        let rows = self.0.overview.nodes.iter().map(|(id, node)| {
             let replica = node.replica.as_ref();
             // The controller hears itself.
-            let others = replica.filter(|_| self.role(*id, node) != Some(CONTROLLER));
+            let others = replica.filter(|_| self.0.role(*id, node) != Some(CONTROLLER));
             let heard = others.and_then(|replica| replica.heard_ago);
-            let clock = self.overview.clock_of(*id);
+            let clock = self.0.overview.clock_of(*id);
             let mut cells = vec![
                 id.to_string(),
                 or_dash(node.registered.as_ref().map(|node| node.addr.clone())),
-                self.state(node).to_owned(),
-                or_dash(self.role(*id, node).map(str::to_owned)),
-                or_dash(self.overview.behind(*id).map(|behind| behind.to_string())),
+                self.0.state(node).to_owned(),
+                or_dash(self.0.role(*id, node).map(str::to_owned)),
+                or_dash(self.0.overview.behind(*id).map(|behind| behind.to_string())),
                 or_dash(heard.map(|ago| format!("{} ago", span(ago)))),
                 or_dash(clock.map(|(ahead, error)| clock_text(ahead, error))),
                 or_dash(node.disk.map(|disk| match node.is_full() {
@@ -329,121 +318,13 @@ impl Seen {
                 })),
             ];
             if has_operations {
-                let state = self.overview.state_of(*id);
+                let state = self.0.overview.state_of(*id);
                 cells.push(or_dash(state.and_then(|state| state.version.clone())));
                 cells.push(or_dash(state.and_then(mode)));
             }
             cells
         });
         table(&header, &[0, 4, 7], rows)
-    }
-
-    /// Whether a node takes part as a broker. While nobody leads the metadata log nobody fences who is
-    /// gone: then it counts whether it answers here.
-    fn state(&self, node: &Node) -> &'static str {
-        let has_controller = self.overview.quorum.is_ok();
-        match &node.registered {
-            Some(_) if node.elsewhere.is_some() => "other cluster",
-            Some(registered) if registered.fenced => "fenced",
-            Some(_) if has_controller => "active",
-            Some(_) if node.is_silent() => "no answer",
-            Some(_) if node.is_empty() => "empty",
-            Some(_) => "active",
-            None => "unregistered",
-        }
-    }
-
-    /// What a node does for the metadata log.
-    fn role(&self, id: NodeId, node: &Node) -> Option<&'static str> {
-        let replica = node.replica.as_ref()?;
-        let leader = self.overview.quorum.as_ref().ok()?.leader;
-        Some(match replica.voter {
-            _ if id == leader => CONTROLLER,
-            true => "voter",
-            false => "observer",
-        })
-    }
-
-    fn json(&self) -> Value {
-        let quorum = self.overview.quorum.as_ref().ok();
-        let voters = Voters::of(&self.overview);
-        let operations = self.overview.operations.as_ref();
-        let levels = operations.map(Levels::of);
-        let moving = operations.map(|operations| {
-            let (copied, total) = moves::bytes(&operations.moves);
-            let stalled = operations.moves.iter().filter(|m| m.stall.is_some());
-            json!({
-                "count": operations.moves.len(),
-                "stalled": stalled.count(),
-                "bytes": total,
-                "copied_bytes": copied,
-            })
-        });
-        let metadata = quorum.map(|quorum| {
-            json!({
-                "controller": quorum.leader.get(),
-                "epoch": quorum.epoch.get(),
-                "high_watermark": quorum.high_watermark.get(),
-                "voters": voters.map(|voters| voters.count),
-                "failures_tolerated": voters.map(Voters::failures_tolerated),
-            })
-        });
-        let nodes = self.overview.nodes.iter();
-        let nodes: Vec<_> = nodes.map(|(id, node)| self.node_json(*id, node)).collect();
-        let topics = self.overview.topics.values();
-        json!({
-            "cluster_id": self.overview.cluster_id,
-            "healthy": self.health.is_good(),
-            "problems": self.health.problems,
-            "warnings": self.health.warnings,
-            "notes": self.health.remarks,
-            "metadata": metadata,
-            "feature_level": levels.as_ref().map(|levels| levels.finalised),
-            "upgrade_pending": levels.as_ref().map(|levels| levels.pending().is_some()),
-            "moves": moving,
-            "nodes": nodes,
-            "topics": self.overview.topics.len(),
-            "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
-            "unhealthy_partitions": self.health.partitions.iter().map(partition_json).collect::<Vec<_>>(),
-        })
-    }
-
-    fn node_json(&self, id: NodeId, node: &Node) -> Value {
-        let millis = |ago: Duration| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-        let (registered, replica) = (node.registered.as_ref(), node.replica.as_ref());
-        let image = node.image.as_ref().and_then(|image| image.as_ref().ok());
-        let state = self.overview.state_of(id);
-        let directory = replica.and_then(|replica| replica.directory);
-        json!({
-            "node": id.get(),
-            "address": registered.map(|node| &node.addr),
-            "rack": registered.and_then(|node| node.rack.as_ref()),
-            "state": self.state(node),
-            "role": self.role(id, node),
-            "directory_id": directory.map(|id| id.to_string()),
-            "metadata_behind": self.overview.behind(id),
-            "heard_ms_ago": replica.and_then(|replica| replica.heard_ago).map(millis),
-            "caught_up_ms_ago": replica.and_then(|replica| replica.caught_up_ago).map(millis),
-            "controller_contact_ms_ago": image.and_then(|image| image.contact_ago).map(millis),
-            "clock_ahead_ms": self.overview.clock_of(id).map(|(ahead, _)| ahead),
-            "disk_total_bytes": node.disk.map(|disk| disk.total),
-            "disk_usable_bytes": node.disk.map(|disk| disk.usable),
-            "version": state.and_then(|state| state.version.as_ref()),
-            "feature_level_max": state.and_then(|state| state.feature_level_max),
-            "maintenance": state.map(|state| state.maintenance),
-            "drain": state.and_then(drain),
-            "replicas": state.map(|state| state.replicas),
-            "leaders": state.map(|state| state.leaders),
-        })
-    }
-}
-
-const fn drain(state: &NodeState) -> Option<&'static str> {
-    match state.drain {
-        DrainState::Off => None,
-        DrainState::Draining if state.is_leaving() => Some("draining"),
-        DrainState::Draining => Some("drained"),
-        DrainState::Removing => Some("removing"),
     }
 }
 
@@ -460,24 +341,6 @@ fn clock_text(ahead_ms: i64, error_ms: i64) -> String {
         true => "none".to_owned(),
         false => format!("{ahead_ms:+} ms"),
     }
-}
-
-fn partition_json(ailing: &Ailing) -> Value {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
-    let missing = ailing.missing.iter();
-    let missing = missing.map(|(id, why)| json!({ "node": id.get(), "why": why }));
-    json!({
-        "topic": ailing.topic,
-        "partition": ailing.partition.get(),
-        "state": ailing.state.to_string(),
-        "leader": ailing.known.leader.map(NodeId::get),
-        "replicas": ids(&ailing.known.replicas),
-        "isr": ids(&ailing.known.isr),
-        "eligible_leaders": ids(&ailing.known.elr),
-        "min_isr": ailing.known.min_isr,
-        "missing": missing.collect::<Vec<_>>(),
-        "command": ailing.command,
-    })
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered
 //! nodes support.
 
-use chronik_client::{ClientOptions, Operations};
+use chronik_client::ClientOptions;
+use chronik_client::health::Levels;
 use chronik_io::ExitCode;
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_types::ChronikVersion;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::super::connection::Target;
-use super::super::output::{Output, node_ids};
+use super::super::output::Output;
 use super::super::{Failure, Outcome};
 use super::operate::{self, flag, json_flag};
 use super::{address, connect_to};
@@ -34,61 +35,6 @@ pub(super) fn command() -> Command {
         ))
         .arg(json_flag())
         .args(address::options())
-}
-
-/// The levels of `chronik.version` in a cluster.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct Levels {
-    pub(super) finalised: i16,
-    /// The highest that all registered nodes support; never below the finalised one.
-    pub(super) possible: i16,
-    /// The highest that any node supports.
-    newest: i16,
-    /// The nodes that do not support the newest.
-    held_back_by: Vec<NodeId>,
-}
-
-impl Levels {
-    pub(super) fn of(operations: &Operations) -> Self {
-        let finalised = operations.feature_level;
-        let nodes = operations.nodes.iter();
-        let nodes = nodes.filter_map(|(id, node)| Some((*id, node.feature_level_max?)));
-        let levels = nodes.clone().map(|(_, level)| level);
-        let newest = levels.clone().max().unwrap_or(finalised);
-        let older = nodes.filter(|(_, level)| *level < newest);
-        Self {
-            finalised,
-            possible: levels.min().unwrap_or(finalised).max(finalised),
-            newest,
-            held_back_by: older.map(|(id, _)| id).collect(),
-        }
-    }
-
-    /// Names the nodes that keep the cluster from the newest level.
-    fn obstacle(&self) -> Option<String> {
-        let nodes = node_ids(self.held_back_by.iter().copied());
-        let nodes = match self.held_back_by.len() {
-            0 => return None,
-            1 => format!("node {nodes}"),
-            _ => format!("nodes {nodes}"),
-        };
-        Some(format!(
-            "{FEATURE} {} is held back by {nodes}: restart every node with the new binary, then run `chronik cluster upgrade`",
-            self.newest
-        ))
-    }
-
-    /// What is left to do of a rolling upgrade.
-    pub(super) fn pending(&self) -> Option<String> {
-        self.obstacle().or_else(|| {
-            (self.possible > self.finalised).then(|| {
-                format!(
-                    "all nodes support {FEATURE} {}, and the cluster is at {}: run `chronik cluster upgrade`",
-                    self.possible, self.finalised
-                )
-            })
-        })
-    }
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
@@ -123,38 +69,5 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     match levels.obstacle() {
         Some(obstacle) => Err(Failure::new(ExitCode::Failure, obstacle)),
         None => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use chronik_client::NodeState;
-
-    use super::*;
-
-    fn levels(feature_level: i16, supported: &[Option<i16>]) -> Levels {
-        let node = |feature_level_max: &Option<i16>| NodeState {
-            feature_level_max: *feature_level_max,
-            ..NodeState::default()
-        };
-        let ids = (1..).map(NodeId::new);
-        Levels::of(&Operations {
-            feature_level,
-            nodes: ids.zip(supported.iter().map(node)).collect(),
-            ..Operations::default()
-        })
-    }
-
-    #[test]
-    fn the_oldest_registered_node_decides_the_level() {
-        let mixed = levels(1, &[Some(3), Some(2), Some(2), None]);
-        assert_eq!(mixed.possible, 2);
-        let pending = mixed.pending().unwrap();
-        assert!(pending.contains("3 is held back by nodes 2,3"), "{pending}");
-
-        let ready = levels(1, &[Some(2), Some(2)]);
-        assert_eq!((ready.possible, ready.obstacle()), (2, None));
-        assert!(ready.pending().unwrap().starts_with("all nodes support"));
-        assert_eq!(levels(2, &[Some(2), Some(2)]).pending(), None);
     }
 }

@@ -1,5 +1,6 @@
 //! An operation's plan as tables and as JSON. A table of partitions is cut after a page; JSON is whole.
 
+pub(in crate::cli) use chronik_client::health::counted;
 use chronik_client::{Move, NodeLoad, Plan, PlannedNode, Unplaced};
 use chronik_types::NodeId;
 use serde_json::{Value, json};
@@ -8,14 +9,6 @@ use crate::cli::output::{node_ids, size, table};
 
 /// The most partitions in a table.
 const ROWS_MAX: usize = 20;
-
-/// `1 move`, `2 moves`.
-pub(in crate::cli) fn counted(count: usize, noun: &str) -> String {
-    match count {
-        1 => format!("1 {noun}"),
-        _ => format!("{count} {noun}s"),
-    }
-}
 
 /// A table of the first rows and the number of the others; empty without rows.
 pub(in crate::cli) fn page(

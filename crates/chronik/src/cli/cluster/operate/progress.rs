@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use chronik_client::health::span;
 use chronik_client::{Move, Operations};
 use chronik_types::{NodeId, PartitionId};
 
 use super::goal::Goal;
-use crate::cli::cluster::health::span;
 use crate::cli::output::{node_ids, size};
 
 /// The rate is the average over this long.

@@ -6,6 +6,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use chronik_client::health::span;
 use chronik_client::{Client, Move};
 use chronik_io::ExitCode;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -16,7 +17,6 @@ use super::goal::Goal;
 use super::progress::Progress;
 use super::{explain, reason};
 use crate::cli::Failure;
-use crate::cli::cluster::health::span;
 use crate::cli::output::{note, printable};
 use crate::cli::start::signals;
 

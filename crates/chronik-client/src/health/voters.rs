@@ -1,17 +1,17 @@
-//! How many failures the metadata quorum tolerates, for `chronik cluster status`.
+//! How many failures the metadata quorum tolerates.
 
-use super::operate::plan::counted;
+use super::counted;
 use super::overview::Overview;
 
 /// The voters of a quorum that has a leader.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Voters {
-    pub(super) count: usize,
+pub struct Voters {
+    pub count: usize,
     down: usize,
 }
 
 impl Voters {
-    pub(super) fn of(overview: &Overview) -> Option<Self> {
+    pub fn of(overview: &Overview) -> Option<Self> {
         let replicas = overview.quorum.as_ref().ok()?.replicas.iter();
         let voters = replicas.filter(|replica| replica.voter);
         Some(Self {
@@ -21,11 +21,11 @@ impl Voters {
     }
 
     /// How many further voters may fail before the majority is lost.
-    pub(super) const fn failures_tolerated(self) -> usize {
+    pub const fn failures_tolerated(self) -> usize {
         (self.count - self.down).saturating_sub(self.count / 2 + 1)
     }
 
-    pub(super) fn text(self) -> String {
+    pub fn text(self) -> String {
         let down = match self.down {
             0 => String::new(),
             down => format!(", {down} down"),

@@ -7,52 +7,58 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{
-    Client, ClientError, NodeDisk, NodeImage, NodeState, Operations, Quorum, QuorumReplica,
-    RegisteredNode, ReplicatedTopic,
-};
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 use tokio::task::JoinSet;
 
-use super::words;
+use crate::{
+    Client, ClientError, NodeDisk, NodeImage, NodeState, Operations, Quorum, QuorumReplica,
+    RegisteredNode, ReplicatedTopic,
+};
 
 /// How long a node may take to tell of itself.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// See the module's documentation.
 #[derive(Clone, Debug)]
-pub(super) struct Overview {
-    pub(super) cluster_id: String,
+pub struct Overview {
+    pub cluster_id: String,
     /// The quorum, or why it is not known.
-    pub(super) quorum: Result<Quorum, String>,
-    pub(super) nodes: BTreeMap<NodeId, Node>,
-    pub(super) topics: BTreeMap<String, ReplicatedTopic>,
+    pub quorum: Result<Quorum, String>,
+    pub nodes: BTreeMap<NodeId, Node>,
+    pub topics: BTreeMap<String, ReplicatedTopic>,
     /// Addresses that were named, where nodes of other clusters answer, with the ids of these.
-    pub(super) strangers: BTreeMap<String, String>,
+    pub strangers: BTreeMap<String, String>,
     /// `None` if no node that responds is recent enough to describe them.
-    pub(super) operations: Option<Operations>,
+    pub operations: Option<Operations>,
 }
 
 /// A node, registered or of the quorum, or both.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Node {
-    pub(super) registered: Option<RegisteredNode>,
-    pub(super) replica: Option<QuorumReplica>,
+pub struct Node {
+    pub registered: Option<RegisteredNode>,
+    pub replica: Option<QuorumReplica>,
     /// What it says of itself, or why it says nothing.
-    pub(super) image: Option<Result<NodeImage, String>>,
+    pub image: Option<Result<NodeImage, String>>,
     /// The id of another cluster, if that is where it is.
-    pub(super) elsewhere: Option<String>,
-    pub(super) disk: Option<NodeDisk>,
+    pub elsewhere: Option<String>,
+    pub disk: Option<NodeDisk>,
     /// Where it cannot use its log.
-    pub(super) offline: Partitions,
+    pub offline: Partitions,
 }
+
+/// Turns an error into the text for a user.
+type Words = fn(&ClientError) -> String;
 
 /// Partitions by topic.
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
 impl Overview {
     /// Asks all of it. `named` are the addresses that the cluster was to be reached through.
-    pub(super) async fn take(client: &Client, named: &[String]) -> Result<Self, ClientError> {
+    pub async fn take(
+        client: &Client,
+        named: &[String],
+        words: Words,
+    ) -> Result<Self, ClientError> {
         let quorum = match client.describe_quorum().await {
             // The cluster would only seem to have no controller.
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -71,7 +77,7 @@ impl Overview {
         };
         let known = registered.values().map(|node| node.addr.clone()).collect();
         let (mut nodes, strangers) = tokio::join!(
-            ask_all(client, registered, &topics),
+            ask_all(client, registered, &topics, words),
             strangers(client, named, known)
         );
         let responding = nodes
@@ -104,12 +110,12 @@ impl Overview {
     }
 
     /// A node's version, and its maintenance and drain state.
-    pub(super) fn state_of(&self, id: NodeId) -> Option<&NodeState> {
+    pub fn state_of(&self, id: NodeId) -> Option<&NodeState> {
         self.operations.as_ref()?.nodes.get(&id)
     }
 
     /// Whether the nodes are of our kind.
-    pub(super) fn is_chronik(&self) -> bool {
+    pub fn is_chronik(&self) -> bool {
         let mut nodes = self.nodes.values();
         nodes.any(|node| matches!(node.image, Some(Ok(_))))
     }
@@ -146,11 +152,12 @@ async fn ask_all(
     client: &Client,
     nodes: BTreeMap<NodeId, RegisteredNode>,
     topics: &BTreeMap<String, ReplicatedTopic>,
+    words: Words,
 ) -> BTreeMap<NodeId, Node> {
     let mut asked = JoinSet::new();
     for (id, registered) in nodes {
         let (client, doubtful) = (client.clone(), doubtful(id, topics));
-        asked.spawn(async move { (id, ask(&client, registered, &doubtful).await) });
+        asked.spawn(async move { (id, ask(&client, registered, &doubtful, words).await) });
     }
     asked.join_all().await.into_iter().collect()
 }
@@ -197,7 +204,12 @@ fn doubtful(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partition
     found
 }
 
-async fn ask(client: &Client, registered: RegisteredNode, doubtful: &Partitions) -> Node {
+async fn ask(
+    client: &Client,
+    registered: RegisteredNode,
+    doubtful: &Partitions,
+    words: Words,
+) -> Node {
     let addr = registered.addr.clone();
     let mut node = Node {
         registered: Some(registered),

@@ -1,4 +1,5 @@
-//! What is wrong with a cluster, and why: a pure look at an [`Overview`].
+//! What is wrong with a cluster, and why, computed from an [`Overview`]. The command line and the
+//! console share it.
 //!
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
@@ -6,15 +7,23 @@
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters.
 
+mod levels;
+mod overview;
+mod status;
+mod voters;
+
 use std::fmt;
 use std::time::Duration;
 
-use chronik_client::{QuorumReplica, ReplicatedPartition};
 use chronik_types::{NodeId, PartitionId};
 
-use super::overview::{Node, Overview};
-use super::quorum::single_point_of_failure;
-use super::upgrade::Levels;
+use self::voters::single_point_of_failure;
+use crate::{QuorumReplica, ReplicatedPartition};
+
+pub use self::levels::Levels;
+pub use self::overview::{Node, Overview};
+pub use self::status::{CONTROLLER, Status, drain, moved_bytes};
+pub use self::voters::Voters;
 
 /// A member of the quorum that did not answer for longer is silent.
 const SILENT: Duration = Duration::from_secs(5);
@@ -27,17 +36,17 @@ const NAMED: usize = 5;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub(super) struct Health {
-    pub(super) problems: Vec<String>,
-    pub(super) warnings: Vec<String>,
-    pub(super) remarks: Vec<String>,
+pub struct Health {
+    pub problems: Vec<String>,
+    pub warnings: Vec<String>,
+    pub remarks: Vec<String>,
     /// The worst first.
-    pub(super) partitions: Vec<Ailing>,
+    pub partitions: Vec<Ailing>,
 }
 
 /// How bad it is; the worst comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum State {
+pub enum State {
     /// Nobody leads, or who does cannot use its log: neither writes nor reads.
     Offline,
     /// The leader's disk is full: writes are refused.
@@ -61,20 +70,20 @@ impl fmt::Display for State {
 
 /// A partition that is not as it should be.
 #[derive(Debug)]
-pub(super) struct Ailing {
-    pub(super) state: State,
-    pub(super) topic: String,
-    pub(super) partition: PartitionId,
-    pub(super) known: ReplicatedPartition,
+pub struct Ailing {
+    pub state: State,
+    pub topic: String,
+    pub partition: PartitionId,
+    pub known: ReplicatedPartition,
     /// The replicas that do not do their part, each with what is the matter with it.
-    pub(super) missing: Vec<(NodeId, &'static str)>,
+    pub missing: Vec<(NodeId, &'static str)>,
     /// What an operator may do where nobody who is there leads by itself. It loses records.
-    pub(super) command: Option<String>,
+    pub command: Option<String>,
 }
 
 impl Ailing {
     /// Why, in words.
-    pub(super) fn why(&self) -> String {
+    pub fn why(&self) -> String {
         let missing = self.missing.iter();
         let missing: Vec<_> = missing
             .map(|(id, why)| format!("node {id} {why}"))
@@ -100,7 +109,7 @@ impl Ailing {
 }
 
 impl Health {
-    pub(super) fn of(overview: &Overview) -> Self {
+    pub fn of(overview: &Overview) -> Self {
         let mut health = Self::default();
         if let Err(why) = &overview.quorum {
             let problem = format!(
@@ -152,7 +161,7 @@ impl Health {
     }
 
     /// Fewer nodes than somebody waits for are a problem.
-    pub(super) fn expect(&mut self, nodes: usize, overview: &Overview) {
+    pub fn expect(&mut self, nodes: usize, overview: &Overview) {
         let all = overview.nodes.values();
         let registered = all.filter(|node| node.registered.is_some()).count();
         if registered < nodes {
@@ -161,7 +170,7 @@ impl Health {
         }
     }
 
-    pub(super) const fn is_good(&self) -> bool {
+    pub const fn is_good(&self) -> bool {
         self.problems.is_empty()
     }
 }
@@ -431,17 +440,17 @@ fn unreachable_from_here(overview: &Overview) -> Vec<String> {
 
 impl Node {
     /// Whether its disk has no room for records.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.disk.is_some_and(|disk| disk.usable == 0)
     }
 
     /// Whether it answers and has no metadata at all.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         matches!(&self.image, Some(Ok(image)) if image.end.get() == 0)
     }
 
     /// Whether it does not answer this command.
-    pub(super) const fn is_silent(&self) -> bool {
+    pub const fn is_silent(&self) -> bool {
         matches!(self.image, Some(Err(_)))
     }
 
@@ -466,7 +475,7 @@ impl Overview {
     }
 
     /// Whether a member of the quorum is fenced, or the controller does not hear from it.
-    pub(super) fn is_down(&self, replica: &QuorumReplica) -> bool {
+    pub fn is_down(&self, replica: &QuorumReplica) -> bool {
         let id = replica.node;
         let registered = self.nodes.get(&id).and_then(|n| n.registered.as_ref());
         let is_silent = match replica.heard_ago {
@@ -498,12 +507,12 @@ impl Overview {
         known.next()
     }
 
-    fn image_of(&self, id: NodeId) -> Option<&chronik_client::NodeImage> {
+    fn image_of(&self, id: NodeId) -> Option<&crate::NodeImage> {
         self.nodes.get(&id)?.image.as_ref()?.as_ref().ok()
     }
 
     /// How far a node's clock is ahead of the reference's, and how wrong that may be, in milliseconds.
-    pub(super) fn clock_of(&self, id: NodeId) -> Option<(i64, i64)> {
+    pub fn clock_of(&self, id: NodeId) -> Option<(i64, i64)> {
         let (reference, reference_ahead) = self.reference_clock()?;
         let image = self.image_of(id)?;
         let error = image.clock_error_ms + self.image_of(reference)?.clock_error_ms;
@@ -511,7 +520,7 @@ impl Overview {
     }
 
     /// Committed entries of the metadata log that a node is known to lack.
-    pub(super) fn behind(&self, id: NodeId) -> Option<i64> {
+    pub fn behind(&self, id: NodeId) -> Option<i64> {
         let high_watermark = self.quorum.as_ref().ok()?.high_watermark.get();
         let node = self.nodes.get(&id)?;
         let end = match self.image_of(id) {
@@ -531,8 +540,16 @@ fn names(all: &[&str]) -> String {
     }
 }
 
+/// `1 move`, `2 moves`.
+pub fn counted(count: usize, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 /// A span of time for people.
-pub(super) fn span(duration: Duration) -> String {
+pub fn span(duration: Duration) -> String {
     match duration.as_secs() {
         0 => format!("{} ms", duration.as_millis()),
         seconds @ 1..120 => format!("{seconds} s"),

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedTopic};
 use chronik_types::{LeaderEpoch, Offset};
 use expect_test::{Expect, expect};
 
 use super::*;
+use crate::{NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedTopic};
 
 const fn id(node: i32) -> NodeId {
     NodeId::new(node)
@@ -129,7 +129,7 @@ fn three_nodes_with_everything_are_healthy() {
 #[test]
 fn a_voter_that_is_down_uses_up_the_tolerance_and_too_few_voters_are_only_a_warning() {
     let summary = |overview: &Overview| {
-        let voters = super::super::quorum::Voters::of(overview).unwrap();
+        let voters = Voters::of(overview).unwrap();
         (voters.text(), Health::of(overview).warnings.len())
     };
     let mut overview = healthy();

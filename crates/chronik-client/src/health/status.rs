@@ -1,0 +1,155 @@
+//! A cluster with its health, and the JSON form that the command line and the console share.
+
+use std::time::Duration;
+
+use chronik_types::NodeId;
+use serde_json::{Value, json};
+
+use super::{Ailing, Health, Levels, Node, Overview, Voters};
+use crate::{DrainState, MoveProgress, NodeState};
+
+/// The role of the metadata quorum's leader.
+pub const CONTROLLER: &str = "controller";
+
+/// A cluster at one moment, and its health.
+#[derive(Debug)]
+pub struct Status {
+    pub overview: Overview,
+    pub health: Health,
+}
+
+impl Status {
+    /// Whether a node takes part as a broker. While nobody leads the metadata log nobody fences who is
+    /// gone: then it counts whether it answers here.
+    pub fn state(&self, node: &Node) -> &'static str {
+        let has_controller = self.overview.quorum.is_ok();
+        match &node.registered {
+            Some(_) if node.elsewhere.is_some() => "other cluster",
+            Some(registered) if registered.fenced => "fenced",
+            Some(_) if has_controller => "active",
+            Some(_) if node.is_silent() => "no answer",
+            Some(_) if node.is_empty() => "empty",
+            Some(_) => "active",
+            None => "unregistered",
+        }
+    }
+
+    /// What a node does for the metadata log.
+    pub fn role(&self, id: NodeId, node: &Node) -> Option<&'static str> {
+        let replica = node.replica.as_ref()?;
+        let leader = self.overview.quorum.as_ref().ok()?.leader;
+        Some(match replica.voter {
+            _ if id == leader => CONTROLLER,
+            true => "voter",
+            false => "observer",
+        })
+    }
+
+    /// The output of `chronik cluster status --json`.
+    pub fn json(&self) -> Value {
+        let quorum = self.overview.quorum.as_ref().ok();
+        let voters = Voters::of(&self.overview);
+        let operations = self.overview.operations.as_ref();
+        let levels = operations.map(Levels::of);
+        let moving = operations.map(|operations| {
+            let (copied, total) = moved_bytes(&operations.moves);
+            let stalled = operations.moves.iter().filter(|m| m.stall.is_some());
+            json!({
+                "count": operations.moves.len(),
+                "stalled": stalled.count(),
+                "bytes": total,
+                "copied_bytes": copied,
+            })
+        });
+        let metadata = quorum.map(|quorum| {
+            json!({
+                "controller": quorum.leader.get(),
+                "epoch": quorum.epoch.get(),
+                "high_watermark": quorum.high_watermark.get(),
+                "voters": voters.map(|voters| voters.count),
+                "failures_tolerated": voters.map(Voters::failures_tolerated),
+            })
+        });
+        let nodes = self.overview.nodes.iter();
+        let nodes: Vec<_> = nodes.map(|(id, node)| self.node_json(*id, node)).collect();
+        let topics = self.overview.topics.values();
+        json!({
+            "cluster_id": self.overview.cluster_id,
+            "healthy": self.health.is_good(),
+            "problems": self.health.problems,
+            "warnings": self.health.warnings,
+            "notes": self.health.remarks,
+            "metadata": metadata,
+            "feature_level": levels.as_ref().map(|levels| levels.finalised),
+            "upgrade_pending": levels.as_ref().map(|levels| levels.pending().is_some()),
+            "moves": moving,
+            "nodes": nodes,
+            "topics": self.overview.topics.len(),
+            "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
+            "unhealthy_partitions": self.health.partitions.iter().map(partition_json).collect::<Vec<_>>(),
+        })
+    }
+
+    fn node_json(&self, id: NodeId, node: &Node) -> Value {
+        let millis = |ago: Duration| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        let (registered, replica) = (node.registered.as_ref(), node.replica.as_ref());
+        let image = node.image.as_ref().and_then(|image| image.as_ref().ok());
+        let state = self.overview.state_of(id);
+        let directory = replica.and_then(|replica| replica.directory);
+        json!({
+            "node": id.get(),
+            "address": registered.map(|node| &node.addr),
+            "rack": registered.and_then(|node| node.rack.as_ref()),
+            "state": self.state(node),
+            "role": self.role(id, node),
+            "directory_id": directory.map(|id| id.to_string()),
+            "metadata_behind": self.overview.behind(id),
+            "heard_ms_ago": replica.and_then(|replica| replica.heard_ago).map(millis),
+            "caught_up_ms_ago": replica.and_then(|replica| replica.caught_up_ago).map(millis),
+            "controller_contact_ms_ago": image.and_then(|image| image.contact_ago).map(millis),
+            "clock_ahead_ms": self.overview.clock_of(id).map(|(ahead, _)| ahead),
+            "disk_total_bytes": node.disk.map(|disk| disk.total),
+            "disk_usable_bytes": node.disk.map(|disk| disk.usable),
+            "version": state.and_then(|state| state.version.as_ref()),
+            "feature_level_max": state.and_then(|state| state.feature_level_max),
+            "maintenance": state.map(|state| state.maintenance),
+            "drain": state.and_then(drain),
+            "replicas": state.map(|state| state.replicas),
+            "leaders": state.map(|state| state.leaders),
+        })
+    }
+}
+
+/// How far a node is on its way out of the cluster; `None` if it stays.
+pub const fn drain(state: &NodeState) -> Option<&'static str> {
+    match state.drain {
+        DrainState::Off => None,
+        DrainState::Draining if state.is_leaving() => Some("draining"),
+        DrainState::Draining => Some("drained"),
+        DrainState::Removing => Some("removing"),
+    }
+}
+
+/// The bytes that the moves have copied, and those that they copy in all.
+pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
+    let copied = moves.iter().map(|m| m.copied_bytes.min(m.planned.bytes));
+    (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())
+}
+
+fn partition_json(ailing: &Ailing) -> Value {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
+    let missing = ailing.missing.iter();
+    let missing = missing.map(|(id, why)| json!({ "node": id.get(), "why": why }));
+    json!({
+        "topic": ailing.topic,
+        "partition": ailing.partition.get(),
+        "state": ailing.state.to_string(),
+        "leader": ailing.known.leader.map(NodeId::get),
+        "replicas": ids(&ailing.known.replicas),
+        "isr": ids(&ailing.known.isr),
+        "eligible_leaders": ids(&ailing.known.elr),
+        "min_isr": ailing.known.min_isr,
+        "missing": missing.collect::<Vec<_>>(),
+        "command": ailing.command,
+    })
+}
