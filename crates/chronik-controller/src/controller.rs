@@ -5,7 +5,7 @@
 //! messages (`ReplicationControlManager`, `ConfigurationControlManager`, `ClusterControlManager`).
 //! Absent: heartbeats and sessions, which are the leader's own table, and when to write records.
 
-pub(crate) mod acls;
+mod acls;
 mod brokers;
 mod capacity;
 mod configs;
@@ -34,8 +34,6 @@ use chronik_variants::BrokenVariant;
 
 use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
-pub use self::operations::check_operations_level;
-pub use self::quotas::check_quota_level;
 use crate::election::{Election, Loss, Unclean};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};

@@ -6,6 +6,7 @@
 
 mod apply;
 mod intents;
+mod levels;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use chronik_types::{
 use imbl::{OrdMap, Vector};
 
 pub use apply::ApplyOutcome;
+pub use levels::Capability;
 
 use crate::acl::Acls;
 use crate::credentials::Credentials;

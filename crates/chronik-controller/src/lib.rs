@@ -36,12 +36,10 @@ pub mod topic_config;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;
-pub use controller::acls::check_acl_level;
-pub use controller::credentials::check_credentials_level;
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
-    Random, check_operations_level, check_quota_level,
+    Random,
 };
 pub use credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
@@ -50,7 +48,7 @@ pub use credentials::{
 pub use delta::{MetadataDelta, TopicDelta};
 pub use durability::effective_min_isr;
 pub use entry::{EntryTooLarge, MetadataEntry};
-pub use image::{ApplyOutcome, BrokerRegistration, MetadataImage, TopicImage};
+pub use image::{ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use operation::{
     Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,

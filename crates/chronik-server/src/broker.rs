@@ -16,8 +16,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, CreateTopics, ItemResult, MetadataImage,
-    Requester, TopicImage,
+    ApiError, Capability, ControllerRequest, ControllerResponse, CreateTopics, ItemResult,
+    MetadataImage, Requester, TopicImage,
 };
 use chronik_io::Env;
 use chronik_types::{
@@ -227,17 +227,14 @@ impl Broker {
         }
     }
 
-    /// Checks a feature level before a request is submitted that an older controller could not decode.
-    pub(crate) async fn wait_for_level(
-        self: &Arc<Self>,
-        check: fn(&MetadataImage) -> ItemResult<()>,
-    ) -> ItemResult<()> {
-        if check(&self.image()).is_err() {
+    /// Checks the feature level of a request whose records or messages older nodes cannot read.
+    pub(crate) async fn wait_for_level(self: &Arc<Self>, capability: Capability) -> ItemResult<()> {
+        if self.image().check_level(capability).is_err() {
             // The node may be starting, or the level was finalised through another node a moment ago.
             self.knows_its_cluster().await;
             self.wait_for_read_barrier().await;
         }
-        check(&self.image())
+        self.image().check_level(capability)
     }
 
     /// Submits a change of metadata and waits until it is in place here, so that the client

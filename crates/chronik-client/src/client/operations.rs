@@ -1,4 +1,4 @@
-//! Cluster operations (OperateCluster, DescribeOperations) and the finalisation of `chronik.version`.
+//! Cluster operations (OperateCluster, DescribeOperations) and feature levels.
 //!
 //! Any node serves them, so a request goes on to the next node if one is unreachable, has no
 //! controller, or is too old. If all are too old, or are Kafka, the error is [`ClientError::Version`].
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Request};
-use chronik_types::{ChronikVersion, ErrorCode};
+use chronik_types::ErrorCode;
 
 use super::{Client, IfMissing};
 use crate::ClientError;
@@ -104,15 +104,36 @@ impl Client {
         Ok(Operations::read(addr, response))
     }
 
-    /// Finalises a level of `chronik.version`, or with `dry_run` checks that this is possible.
-    pub async fn finalise_version(&self, level: i16, dry_run: bool) -> Result<(), ClientError> {
-        let request = m::UpdateFeaturesRequest {
-            timeout_ms: self.server_timeout_ms(),
-            feature_updates: vec![m::update_features_request::FeatureUpdateKey {
-                feature: ChronikVersion::NAME.into(),
+    /// The finalised level of a feature; 0 if it has none.
+    pub async fn finalised_level(&self, feature: &str) -> Result<i16, ClientError> {
+        let request = m::ApiVersionsRequest {
+            client_software_name: "chronik".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+        };
+        self.try_any(&request, |response| {
+            ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
+            let mut features = response.finalized_features.iter();
+            let found = features.find(|finalised| &*finalised.name == feature);
+            Ok(found.map_or(0, |finalised| finalised.max_version_level))
+        })
+        .await
+    }
+
+    /// Finalises levels of features, all or none. With `dry_run` it only checks that this is possible.
+    pub async fn finalise_levels(
+        &self,
+        levels: &[(&str, i16)],
+        dry_run: bool,
+    ) -> Result<(), ClientError> {
+        let update =
+            |&(feature, level): &(&str, i16)| m::update_features_request::FeatureUpdateKey {
+                feature: feature.into(),
                 max_version_level: level,
                 ..Default::default()
-            }],
+            };
+        let request = m::UpdateFeaturesRequest {
+            timeout_ms: self.server_timeout_ms(),
+            feature_updates: levels.iter().map(update).collect(),
             validate_only: dry_run,
         };
         self.try_any(&request, |response| {

@@ -2,27 +2,16 @@
 //!
 //! Keeps I14: the number of ACLs, their size and the work of one request have limits.
 
-use chronik_types::{ChronikVersion, ErrorCode, Principal};
+use chronik_types::{ErrorCode, Principal};
 
 use super::MAX_RECORDS_PER_USER_REQUEST;
 use crate::acl::{Acl, AclFilter, Acls, CLUSTER_NAME, ResourceType};
-use crate::image::MetadataImage;
+use crate::image::{Capability, MetadataImage};
 use crate::record::MetadataRecord;
 use crate::response::{ApiError, ItemResult};
 
 /// How many ACLs the filters of one request may be compared with: 100 scans of a full set.
 const COMPARISONS_MAX: usize = 100 * Acls::COUNT_MAX;
-
-/// Refuses changes of ACLs while the cluster may have nodes that cannot read them.
-pub fn check_acl_level(image: &MetadataImage) -> ItemResult<()> {
-    if image.has_level(ChronikVersion::Security) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        ErrorCode::UnsupportedVersion,
-        "ACLs need level 3 of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.",
-    ))
-}
 
 /// The result of each ACL, in order.
 pub(super) fn create(
@@ -30,7 +19,7 @@ pub(super) fn create(
     wanted: &[Acl],
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Vec<ItemResult<()>>> {
-    check_acl_level(image)?;
+    image.check_level(Capability::Acls)?;
     if wanted.len() > MAX_RECORDS_PER_USER_REQUEST {
         return Err(too_many("create"));
     }
@@ -59,7 +48,7 @@ pub(super) fn delete(
     filters: &[AclFilter],
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Vec<Vec<Acl>>> {
-    check_acl_level(image)?;
+    image.check_level(Capability::Acls)?;
     if filters.len() > MAX_RECORDS_PER_USER_REQUEST {
         return Err(too_many("delete"));
     }

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_types::{ChronikVersion, ErrorCode, Principal, Timestamp};
+use chronik_types::{ErrorCode, Principal, Timestamp};
 
 use crate::credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
     ScramAlteration, ScramCredential, ScramMechanism, SecretBytes, TokenChange,
 };
-use crate::image::MetadataImage;
+use crate::image::{Capability, MetadataImage};
 use crate::record::MetadataRecord;
 use crate::response::{ApiError, ItemResult};
 
@@ -22,18 +22,6 @@ pub(crate) const TOKENS_PER_OWNER_MAX: usize = 2_000;
 const PRINCIPAL_BYTES_MAX: usize = 4096;
 /// Expired tokens that one decision removes.
 const REMOVALS_MAX: usize = 5_000;
-
-/// Refuses while the cluster is at a level that has no credentials.
-pub fn check_credentials_level(image: &MetadataImage) -> ItemResult<()> {
-    if image.has_level(ChronikVersion::Security) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        ErrorCode::UnsupportedVersion,
-        "SCRAM credentials and delegation tokens need level 3 of chronik.version. Upgrade all \
-         nodes, then run `chronik cluster upgrade`.",
-    ))
-}
 
 /// Returns one result for each user, by name.
 pub(super) fn alter_scram(
@@ -82,7 +70,7 @@ pub(super) fn alter_scram(
 
 fn validate(image: &MetadataImage, alteration: &ScramAlteration) -> ItemResult<ScramMechanism> {
     let unacceptable = |why| Err(ApiError::new(ErrorCode::UnacceptableCredential, why));
-    check_credentials_level(image)?;
+    image.check_level(Capability::Credentials)?;
     if alteration.user.is_empty() {
         return unacceptable("Username must not be empty");
     }
@@ -126,7 +114,7 @@ pub(super) fn create_admin(
     request: &CreateAdmin,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<bool> {
-    check_credentials_level(image)?;
+    image.check_level(Capability::Credentials)?;
     let (stored, user) = (image.credentials(), &request.user);
     if stored.was_admin_created(user) {
         return Ok(false);
@@ -153,7 +141,7 @@ pub(super) fn alter_token(
     request: &AlterToken,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Timestamp> {
-    check_credentials_level(image)?;
+    image.check_level(Capability::Credentials)?;
     let (stored, now) = (image.credentials(), request.now);
     let mut write = |record| records.push(MetadataRecord::Credential(record));
     match &request.change {

@@ -2,11 +2,11 @@
 //!
 //! A level is one that every registered broker works at, fenced ones too: they may come back. The
 //! levels that say how metadata is written are never lowered, because older software could not read
-//! what is there.
+//! what is there. `transaction.version` depends on level 4 of `chronik.version`.
 
 use std::collections::BTreeMap;
 
-use chronik_types::ErrorCode;
+use chronik_types::{ChronikVersion, ErrorCode, TransactionVersion};
 
 use super::ControllerSettings;
 use crate::image::MetadataImage;
@@ -25,10 +25,19 @@ pub(super) fn update(
 ) -> ItemResult<()> {
     // Of a feature that is named twice the last counts, as in Kafka.
     let updates: BTreeMap<_, _> = request.updates.iter().map(|u| (&u.feature, u)).collect();
+    let chronik_level = updates
+        .values()
+        .find(|update| update.feature == ChronikVersion::NAME);
+    let chronik_level = chronik_level.map(|update| update.level);
+    let chronik_level = chronik_level
+        .or_else(|| image.feature(ChronikVersion::NAME))
+        .unwrap_or(0);
     let mut made = Vec::new();
     for update in updates.into_values() {
         let current = image.feature(&update.feature).unwrap_or_default();
-        check(settings, image, update, current).map_err(|why| {
+        let checked = check(settings, image, update, current)
+            .and_then(|()| check_dependency(update, chronik_level));
+        checked.map_err(|why| {
             ApiError::new(
                 ErrorCode::InvalidUpdateVersion,
                 format!(
@@ -104,6 +113,20 @@ fn check(
         };
         return Err(format!(
             "Unsupported {name} downgrade from {current} to {level}. {why}"
+        ));
+    }
+    Ok(())
+}
+
+/// `chronik_level` is the level of `chronik.version` after the request.
+fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), String> {
+    let (name, level) = (&update.feature, update.level);
+    let needed = ChronikVersion::Transactions as i16;
+    if name == TransactionVersion::NAME && level > 0 && chronik_level < needed {
+        return Err(format!(
+            "Invalid update version {level} for feature {name}. It depends on {} level {needed}. \
+             Upgrade all nodes, then run `chronik cluster upgrade`.",
+            ChronikVersion::NAME
         ));
     }
     Ok(())

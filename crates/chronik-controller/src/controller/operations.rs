@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId};
+use chronik_types::{ErrorCode, NodeId, PartitionId};
 
 use super::topics::check_replicas;
 use super::{Controller, election, moves, voters};
-use crate::image::{MetadataImage, TopicImage};
+use crate::image::{Capability, MetadataImage, TopicImage};
 use crate::intent::{Drain, MoveCause, NodeIntent};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::Planner;
@@ -32,25 +32,13 @@ pub(super) fn operate(
     plan
 }
 
-/// Refuses while the cluster is at a level that has no operations.
-pub fn check_operations_level(image: &MetadataImage) -> ItemResult<()> {
-    if image.has_level(ChronikVersion::Operations) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        ErrorCode::UnsupportedVersion,
-        "This operation needs level 2 of chronik.version. Upgrade all nodes, then run \
-         `chronik cluster upgrade`.",
-    ))
-}
-
 fn decide(
     controller: &Controller,
     image: &MetadataImage,
     request: &Operate,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Plan> {
-    check_operations_level(image)?;
+    image.check_level(Capability::Operations)?;
     let limit = controller.settings.partitions_per_node_max;
     let planner = || Planner::new(image, &request.usage, limit);
     match &request.operation {

@@ -2,27 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ChronikVersion, ErrorCode};
+use chronik_types::ErrorCode;
 
-use crate::image::MetadataImage;
+use crate::image::{Capability, MetadataImage};
 use crate::quota::{AlterClientQuotas, QuotaEntity};
 use crate::record::MetadataRecord;
 use crate::response::{ApiError, ItemResult};
 
 /// The most entities that have quotas.
 pub(super) const ENTITIES_MAX: usize = 10_000;
-
-/// Refuses while the cluster is at a level that has no quotas.
-pub fn check_quota_level(image: &MetadataImage) -> ItemResult<()> {
-    if image.has_level(ChronikVersion::Security) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        ErrorCode::UnsupportedVersion,
-        "Client quotas need level 3 of chronik.version. Upgrade all nodes, then run \
-         `chronik cluster upgrade`.",
-    ))
-}
 
 /// One result per entry, in the request's order.
 pub(super) fn alter(
@@ -36,7 +24,7 @@ pub(super) fn alter(
     }
     let mut quotas = image.client_quotas().clone();
     let results = request.entries.iter().map(|entry| {
-        check_quota_level(image)?;
+        image.check_level(Capability::Quotas)?;
         let entity = &entry.entity;
         if counts[entity] > 1 {
             let message = format!("Ignoring duplicate entity {entity}");

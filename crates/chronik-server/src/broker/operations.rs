@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, MetadataImage, Operate, Operation, Plan,
-    Requester, Usage, check_operations_level,
+    ApiError, Capability, ControllerRequest, ControllerResponse, MetadataImage, Operate, Operation,
+    Plan, Requester, Usage,
 };
 use chronik_types::ErrorCode;
 
@@ -40,7 +40,7 @@ impl Broker {
         let mut waits_for = "the controller did not respond; it needs a majority of the voters";
         let done = async {
             self.health.reached(Stage::Ready).await;
-            self.wait_for_level(check_operations_level).await?;
+            self.wait_for_level(Capability::Operations).await?;
             let usage = match operation.moves_data() {
                 true => self.usage(&self.image()).await?,
                 false => Usage::default(),

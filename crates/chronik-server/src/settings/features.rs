@@ -3,7 +3,7 @@
 //! Clients choose their protocols by these: a level is listed only when what it stands for works.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
-use chronik_types::ChronikVersion;
+use chronik_types::{ChronikVersion, TransactionVersion};
 
 /// A feature with the levels supported.
 pub(crate) struct Feature {
@@ -24,6 +24,11 @@ pub(crate) const SUPPORTED: &[Feature] = &[
         min: 7,
         max: 30,
     },
+    Feature {
+        name: TransactionVersion::NAME,
+        min: 0,
+        max: TransactionVersion::V2 as i16,
+    },
 ];
 
 /// The same, as a broker tells it.
@@ -36,13 +41,15 @@ pub(crate) fn supported() -> Vec<SupportedFeature> {
     SUPPORTED.iter().map(feature).collect()
 }
 
-/// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature.
+/// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature
+/// that this level allows.
 pub(crate) fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
     let level = |feature: &Feature| match feature.name {
-        ChronikVersion::NAME => (feature.name.to_owned(), chronik as i16),
-        name => (name.to_owned(), feature.max),
+        ChronikVersion::NAME => Some((feature.name.to_owned(), chronik as i16)),
+        TransactionVersion::NAME if chronik < ChronikVersion::Transactions => None,
+        name => Some((name.to_owned(), feature.max)),
     };
-    SUPPORTED.iter().map(level).collect()
+    SUPPORTED.iter().filter_map(level).collect()
 }
 
 /// Whether this node works at the levels of a cluster, which registers no other.
@@ -51,4 +58,19 @@ pub(crate) fn suffice(image: &MetadataImage) -> bool {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);
         feature.is_some_and(|feature| (feature.min..=feature.max).contains(level))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cluster_formed_at_level_4_starts_with_a_transaction_version() {
+        let level = |chronik| {
+            let mut levels = initial_levels(chronik).into_iter();
+            levels.find_map(|(name, level)| (name == TransactionVersion::NAME).then_some(level))
+        };
+        assert_eq!(level(ChronikVersion::Security), None);
+        assert_eq!(level(ChronikVersion::NEWEST), Some(2));
+    }
 }

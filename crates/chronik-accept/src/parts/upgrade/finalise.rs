@@ -117,7 +117,9 @@ pub(super) async fn raise_level(
         format!("from {before} to {after}"),
         *before == OLD_LEVEL
             && after.as_i64() > before.as_i64()
-            && *after == raised["level_newest"],
+            && *after == raised["level_newest"]
+            && raised["transaction_version_before"] == 0
+            && raised["transaction_version"] == 2,
     );
     clients.check_progress("the level finalised", outcome).await
 }

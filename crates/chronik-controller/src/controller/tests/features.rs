@@ -13,6 +13,8 @@ fn supported(metadata_max: i16) -> Vec<SupportedFeature> {
     vec![
         feature("group.version", 0, 1),
         feature("metadata.version", 7, metadata_max),
+        feature("chronik.version", 1, 4),
+        feature("transaction.version", 0, 2),
     ]
 }
 
@@ -132,5 +134,33 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
         metadata.version=29
         INVALID_UPDATE_VERSION: Invalid update version 0 for feature nonsense. Feature nonsense not found.
         INVALID_UPDATE_VERSION: Invalid update version 1 for feature group.version. Can't downgrade to a newer version."#]],
+    );
+}
+
+#[test]
+fn transaction_version_depends_on_level_4_of_chronik_version() {
+    let (up, down) = (Some(UpgradeType::Upgrade), Some(UpgradeType::SafeDowngrade));
+    let mut world = with_a_broker_up_to(30);
+    let transactions = ("transaction.version", 2, up);
+    let refusal = world.image.check_level(crate::Capability::Transactions);
+    let out = [
+        refusal.unwrap_err().to_string(),
+        update(&mut world, &[("chronik.version", 3, up), transactions]),
+        update(&mut world, &[transactions, ("chronik.version", 4, up)]),
+        format!("{:?}", world.image.transaction_version()),
+        update(&mut world, &[("transaction.version", 0, down)]),
+        format!("{:?}", world.image.transaction_version()),
+        update(&mut world, &[transactions]),
+    ];
+    check(
+        &out.join("\n"),
+        expect![[r#"
+        UNSUPPORTED_VERSION: Transactions need level 4 of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.
+        INVALID_UPDATE_VERSION: Invalid update version 2 for feature transaction.version. It depends on chronik.version level 4. Upgrade all nodes, then run `chronik cluster upgrade`.
+        chronik.version=4 transaction.version=2
+        V2
+        chronik.version=4
+        V1
+        chronik.version=4 transaction.version=2"#]],
     );
 }

@@ -1,7 +1,7 @@
 //! What the three ACL APIs share: their preconditions, and Kafka's codes in filters.
 
 use chronik_controller::acl::{AclFilter, AclOperation, PatternFilter, Permission, ResourceType};
-use chronik_controller::{ApiError, ControllerRequest, ControllerResponse, check_acl_level};
+use chronik_controller::{ApiError, Capability, ControllerRequest, ControllerResponse};
 use chronik_protocol::generated::delete_acls_request::DeleteAclsFilter;
 use chronik_types::ErrorCode;
 
@@ -23,7 +23,7 @@ pub(super) async fn submit(
     request: ControllerRequest,
 ) -> Result<ControllerResponse, ApiError> {
     check_authorizer(context)?;
-    context.node.wait_for_level(check_acl_level).await?;
+    context.node.wait_for_level(Capability::Acls).await?;
     context.submit(request, TIMEOUT_MS).await
 }
 

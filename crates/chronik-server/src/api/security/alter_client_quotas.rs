@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, ItemResult, QuotaAlteration, check_quota_level,
+    ApiError, Capability, ControllerRequest, ControllerResponse, ItemResult, QuotaAlteration,
 };
 use chronik_protocol::generated::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntryData,
@@ -78,7 +78,7 @@ async fn decide(
     if entries.is_empty() {
         return Ok(Vec::new());
     }
-    context.node.wait_for_level(check_quota_level).await?;
+    context.node.wait_for_level(Capability::Quotas).await?;
     let request = ControllerRequest::AlterClientQuotas(chronik_controller::AlterClientQuotas {
         entries,
         validate_only,

@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::{
-    AlterScramCredentials, ApiError, ControllerRequest, ControllerResponse, ItemResult,
-    MAX_RECORDS_PER_USER_REQUEST, ScramAlteration, ScramMechanism, check_credentials_level,
+    AlterScramCredentials, ApiError, Capability, ControllerRequest, ControllerResponse, ItemResult,
+    MAX_RECORDS_PER_USER_REQUEST, ScramAlteration, ScramMechanism,
 };
 use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
@@ -57,7 +57,7 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         let text = format!("A salt is longer than {SALT_BYTES_MAX} bytes.");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
     }
-    context.node.wait_for_level(check_credentials_level).await?;
+    context.node.wait_for_level(Capability::Credentials).await?;
     let deletions = request.deletions.iter().map(|deletion| ScramAlteration {
         user: deletion.name.to_string(),
         mechanism: ScramMechanism::from_code(deletion.mechanism),

@@ -11,8 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_controller::{
-    AlterToken, ControllerRequest, ControllerResponse, DelegationToken, TokenChange,
-    check_credentials_level,
+    AlterToken, Capability, ControllerRequest, ControllerResponse, DelegationToken, TokenChange,
 };
 use chronik_protocol::generated::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
@@ -288,7 +287,7 @@ async fn submit(
     change: TokenChange,
 ) -> Result<Timestamp, ErrorCode> {
     let submitted = async {
-        context.node.wait_for_level(check_credentials_level).await?;
+        context.node.wait_for_level(Capability::Credentials).await?;
         let request = ControllerRequest::AlterToken(AlterToken { now, change });
         match context.submit(request, TIMEOUT_MS).await? {
             ControllerResponse::AlterToken(result) => result,

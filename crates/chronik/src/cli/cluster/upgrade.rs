@@ -1,10 +1,10 @@
 //! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered
-//! nodes support.
+//! nodes support, and from level 4 on the highest `transaction.version`.
 
 use chronik_client::ClientOptions;
 use chronik_client::health::Levels;
 use chronik_io::ExitCode;
-use chronik_types::ChronikVersion;
+use chronik_types::{ChronikVersion, TransactionVersion};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
@@ -43,8 +43,23 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let levels = Levels::of(&operations.map_err(operate::explain)?);
     let (before, after) = (levels.finalised, levels.possible);
     let dry_run = args.get_flag("dry-run");
-    if after > before {
-        let finalised = client.finalise_version(after, dry_run).await;
+    let transactions_before = client.finalised_level(TransactionVersion::NAME).await;
+    let transactions_before = transactions_before.map_err(operate::explain)?;
+    let transactions = match after >= ChronikVersion::Transactions as i16 {
+        true => TransactionVersion::V2 as i16,
+        false => 0,
+    };
+    let changes = [
+        (FEATURE, before, after),
+        (TransactionVersion::NAME, transactions_before, transactions),
+    ];
+    let raised: Vec<_> = changes
+        .into_iter()
+        .filter(|(_, from, to)| to > from)
+        .collect();
+    if !raised.is_empty() {
+        let updates: Vec<_> = raised.iter().map(|&(name, _, to)| (name, to)).collect();
+        let finalised = client.finalise_levels(&updates, dry_run).await;
         finalised.map_err(operate::explain)?;
     }
     let mut out = Output::new();
@@ -57,13 +72,23 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
             "level": after,
             "level_newest": levels.newest,
             "held_back_by": held_back_by,
+            "transaction_version_before": transactions_before,
+            "transaction_version": transactions,
         }))?;
     } else {
-        out.line(&match (after > before, dry_run) {
-            (true, false) => format!("upgraded {FEATURE} from {before} to {after}"),
-            (true, true) => format!("dry run: would upgrade {FEATURE} from {before} to {after}"),
-            (false, _) => format!("{FEATURE} is {before}, the highest that all nodes support"),
-        })?;
+        if after == before {
+            out.line(&format!(
+                "{FEATURE} is {before}, the highest that all nodes support"
+            ))?;
+        }
+        let verb = if dry_run {
+            "dry run: would upgrade"
+        } else {
+            "upgraded"
+        };
+        for (name, from, to) in raised {
+            out.line(&format!("{verb} {name} from {from} to {to}"))?;
+        }
     }
     out.flush()?;
     match levels.obstacle() {

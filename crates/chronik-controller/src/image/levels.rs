@@ -1,0 +1,52 @@
+//! What the finalised feature levels allow.
+
+use chronik_types::{ChronikVersion, ErrorCode, TransactionVersion};
+
+use super::MetadataImage;
+use crate::response::{ApiError, ItemResult};
+
+/// Something that clients can request only from a level of `chronik.version` on, because older nodes
+/// cannot read its records or messages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Capability {
+    /// Drains, maintenance mode, rebalancing and changes of voters.
+    Operations,
+    /// ACLs.
+    Acls,
+    /// SCRAM credentials and delegation tokens.
+    Credentials,
+    /// Client quotas.
+    Quotas,
+    /// Transactions.
+    Transactions,
+}
+
+impl MetadataImage {
+    /// Refuses a capability whose level the cluster has not finalised.
+    pub fn check_level(&self, capability: Capability) -> ItemResult<()> {
+        let (subject, level) = match capability {
+            Capability::Operations => ("This operation needs", ChronikVersion::Operations),
+            Capability::Acls => ("ACLs need", ChronikVersion::Security),
+            Capability::Credentials => (
+                "SCRAM credentials and delegation tokens need",
+                ChronikVersion::Security,
+            ),
+            Capability::Quotas => ("Client quotas need", ChronikVersion::Security),
+            Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
+        };
+        if self.has_level(level) {
+            return Ok(());
+        }
+        let text = format!(
+            "{subject} level {} of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.",
+            level as i16
+        );
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
+    }
+
+    /// The transaction protocol of the finalised `transaction.version`.
+    #[must_use]
+    pub fn transaction_version(&self) -> TransactionVersion {
+        TransactionVersion::from_level(self.feature(TransactionVersion::NAME).unwrap_or(0))
+    }
+}
