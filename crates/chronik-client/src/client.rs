@@ -2,16 +2,20 @@
 //!
 //! Metadata is what some node last said; a retriable failure makes the next look-up ask again.
 //! A call that failed in transit is repeated, so what it does must bear that: creating a topic
-//! may then report that it exists. Absent: membership in groups, transactions, any task of its own.
+//! may then report that it exists. Absent: membership in groups, any task of its own.
 
 mod acls;
 mod admin;
 mod configs;
+mod coordinator;
 mod groups;
 mod log;
+mod open_transactions;
 mod operations;
+mod producers;
 mod quotas;
 mod status;
+mod transactions;
 mod users;
 
 use std::collections::BTreeMap;
@@ -34,19 +38,23 @@ use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 pub use acls::AclBinding;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
+pub(crate) use coordinator::CoordinatorKey;
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
 pub use log::{
     CompactionProgress, CompactionState, ListedOffset, NextDeletion, OffsetSpec, PartitionStorage,
 };
+pub use open_transactions::{HangingReason, OpenTransaction, OpenTransactions};
 pub use operations::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
 };
+pub use producers::ActiveProducer;
 pub use quotas::{QuotaEntity, QuotaLimits};
 pub use status::{
     NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,
     ReplicatedTopic,
 };
+pub use transactions::{DescribedTransaction, ListedTransaction, TransactionFilter};
 pub use users::{DelegationToken, ScramCredentials};
 
 /// How a client behaves.
@@ -215,6 +223,11 @@ impl Client {
     /// one may be cut off from the cluster.
     pub fn doubt(&self, topic: &str) {
         self.forget(topic);
+        self.prefer_another_node();
+    }
+
+    /// The next request that any node can serve goes to another one.
+    pub(crate) fn prefer_another_node(&self) {
         self.0.doubts.fetch_add(1, Ordering::Relaxed);
     }
 

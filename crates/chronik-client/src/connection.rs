@@ -32,6 +32,7 @@ use crate::security::tls;
 use crate::{ClientError, Sasl, Security, SecurityError};
 use session::Session;
 use versions::Ranges;
+pub(crate) use versions::request as api_versions_request;
 
 /// How a connection behaves.
 #[derive(Clone, Debug)]

@@ -3,6 +3,8 @@
 //! It keeps batches as they come, checks sequence numbers as strictly as a real one, and fails
 //! where a test says so: before doing what was asked, or after it.
 
+mod transactions;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -58,8 +60,9 @@ pub(crate) struct State {
     pub(crate) requests: Vec<ApiKey>,
     /// Whether a producer without state may start at a sequence other than 0.
     pub(crate) accepts_any_first_sequence: bool,
+    pub(crate) transactions: transactions::Transactions,
     next_producer_id: i64,
-    sequences: BTreeMap<(i64, String, i32), Vec<Sequenced>>,
+    sequences: BTreeMap<(i64, i16, String, i32), Vec<Sequenced>>,
 }
 
 /// A batch of an idempotent producer: its first sequence number, its records, its offset.
@@ -125,6 +128,10 @@ impl Fake {
             let fault = {
                 let mut state = self.lock();
                 state.requests.push(frame.api_key);
+                state
+                    .transactions
+                    .versions
+                    .insert(frame.api_key, frame.version);
                 let faults = state.faults.get_mut(&frame.api_key);
                 faults
                     .and_then(VecDeque::pop_front)
@@ -156,7 +163,9 @@ impl Fake {
         let mut state = self.lock();
         let (id, version) = (frame.correlation_id, frame.version);
         let rope = match frame.api_key {
-            ApiKey::ApiVersions => encode_response(id, version, &api_versions()),
+            ApiKey::ApiVersions => {
+                encode_response(id, version, &state.transactions.offer(api_versions()))
+            }
             ApiKey::Metadata => {
                 encode_response(id, version, &self.metadata(&state, &read(frame), code))
             }
@@ -184,7 +193,7 @@ impl Fake {
             ApiKey::ListOffsets => {
                 encode_response(id, version, &state.list_offsets(&read(frame), code))
             }
-            other => panic!("the fake does not know {other}"),
+            _ => return Some(state.transactions.respond(&self.addr, frame, code)),
         };
         Some(rope.unwrap())
     }
@@ -282,7 +291,12 @@ impl State {
             .last()
             .map_or(0, |last| BatchHeader::parse(last).unwrap().next_offset());
         if header.has_producer() {
-            let key = (header.producer_id, topic.to_owned(), partition);
+            let key = (
+                header.producer_id,
+                header.producer_epoch,
+                topic.to_owned(),
+                partition,
+            );
             let known = self.sequences.entry(key).or_default();
             let repeated = known
                 .iter()
@@ -320,6 +334,8 @@ impl State {
                     partition_index: asked.partition,
                     error_code: if asked.fetch_offset > end { out } else { code },
                     high_watermark: end,
+                    aborted_transactions: (request.isolation_level == 1)
+                        .then(|| self.transactions.aborted.clone()),
                     records: (code == 0).then(|| records.into()),
                     ..PartitionData::default()
                 }

@@ -5,9 +5,11 @@
 //! ```
 //! Keeps: within a partition records come in the order of their offsets, each once, none below the
 //! start and none at or above the stop. `next` may be dropped and called again; nothing is lost.
-//! A batch is opened up to a bound, and one at a time. Markers of transactions are skipped.
-//! Absent: read_committed, consumer groups, fetch sessions, reading ahead, order between partitions.
+//! A batch is opened up to a bound, and one at a time. Transaction markers are skipped, and with
+//! `read_committed` so are aborted batches; the position moves over both.
+//! Absent: consumer groups, fetch sessions, reading ahead, order between partitions.
 
+mod aborted;
 mod cursor;
 mod flight;
 
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::{BatchError, BatchHeader, RecordHeader, RecordIter};
-use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
 
 use crate::ClientError;
 use crate::backoff::Retry;
@@ -39,10 +41,12 @@ pub struct FetcherOptions {
     pub partition_max_bytes: i32,
     /// How large a batch may be once it is opened.
     pub batch_memory_max: usize,
+    /// With `read_committed`, a partition ends at its last stable offset, also for [`Start`] and [`Stop`].
+    pub isolation: IsolationLevel,
 }
 
 impl Default for FetcherOptions {
-    /// 500 ms, 1 byte, 32 MiB, 4 MiB, and 256 MiB.
+    /// 500 ms, 1 byte, 32 MiB, 4 MiB, 256 MiB, and `read_uncommitted`.
     fn default() -> Self {
         Self {
             max_wait: Duration::from_millis(500),
@@ -50,6 +54,7 @@ impl Default for FetcherOptions {
             max_bytes: 32 << 20,
             partition_max_bytes: 4 << 20,
             batch_memory_max: 256 << 20,
+            isolation: IsolationLevel::ReadUncommitted,
         }
     }
 }
@@ -115,6 +120,16 @@ pub struct FetchedRecord {
 /// A partition, cheap to copy around.
 type Key = (Arc<str>, PartitionId);
 
+/// A fetched batch that is not decompressed yet.
+#[derive(Debug)]
+struct Buffered {
+    key: Key,
+    header: BatchHeader,
+    batch: Bytes,
+    /// Whether it belongs to an aborted transaction.
+    is_aborted: bool,
+}
+
 /// Reads partitions.
 #[derive(Debug)]
 pub struct Fetcher {
@@ -124,7 +139,7 @@ pub struct Fetcher {
     cursors: BTreeMap<Key, Cursor>,
     flights: Vec<Flight>,
     /// Batches that have come and are not opened yet.
-    batches: VecDeque<(Key, BatchHeader, Bytes)>,
+    batches: VecDeque<Buffered>,
     open: Option<(Key, RecordIter)>,
     retry: Retry,
 }
@@ -141,19 +156,24 @@ impl Fetcher {
             topics.entry(&range.topic).or_default().push(range);
         }
         let mut cursors = BTreeMap::new();
+        let isolation = options.isolation;
         for (topic, ranges) in topics {
             let shared: Arc<str> = topic.into();
-            let starts = look_up(&client, topic, &ranges, |range| match range.start {
-                Start::Offset(_) => None,
-                Start::Earliest => Some(OffsetSpec::Earliest),
-                Start::Latest => Some(OffsetSpec::Latest),
-                Start::Time(time) => Some(OffsetSpec::At(time)),
+            let starts = look_up(&client, topic, &ranges, isolation, |range| {
+                match range.start {
+                    Start::Offset(_) => None,
+                    Start::Earliest => Some(OffsetSpec::Earliest),
+                    Start::Latest => Some(OffsetSpec::Latest),
+                    Start::Time(time) => Some(OffsetSpec::At(time)),
+                }
             });
             let starts = starts.await?;
-            let stops = look_up(&client, topic, &ranges, |range| match range.stop {
-                Stop::Never | Stop::Offset(_) => None,
-                Stop::HighWatermark => Some(OffsetSpec::Latest),
-                Stop::Time(time) => Some(OffsetSpec::At(time)),
+            let stops = look_up(&client, topic, &ranges, isolation, |range| {
+                match range.stop {
+                    Stop::Never | Stop::Offset(_) => None,
+                    Stop::HighWatermark => Some(OffsetSpec::Latest),
+                    Stop::Time(time) => Some(OffsetSpec::At(time)),
+                }
             });
             let stops = stops.await?;
             for range in ranges {
@@ -167,7 +187,10 @@ impl Fetcher {
                     _ => Some(stops[&range.partition]),
                 };
                 // What lies beyond the end was not read, and must not look as if it was.
-                if range.stop == Stop::HighWatermark && stop.is_some_and(|end| position > end) {
+                if range.stop == Stop::HighWatermark
+                    && stop.is_some_and(|end| position > end)
+                    && is_past_high_watermark(&client, range, position, isolation).await?
+                {
                     return Err(ClientError::OffsetOutOfRange {
                         topic: topic.to_owned(),
                         partition: range.partition,
@@ -232,6 +255,12 @@ impl Fetcher {
         cursor.high_watermark
     }
 
+    /// The last stable offset of a partition in the latest response.
+    pub fn last_stable_offset(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
+        let cursor = self.cursors.get(&(Arc::from(topic), partition))?;
+        cursor.last_stable_offset
+    }
+
     fn is_done(&self) -> bool {
         self.cursors.values().all(Cursor::is_done)
     }
@@ -287,7 +316,13 @@ impl Fetcher {
 
     /// Opens the next batch that has records for us; false if there is none.
     fn open_next(&mut self) -> Result<bool, ClientError> {
-        while let Some((key, header, batch)) = self.batches.pop_front() {
+        while let Some(buffered) = self.batches.pop_front() {
+            let Buffered {
+                key,
+                header,
+                batch,
+                is_aborted,
+            } = buffered;
             let Some(cursor) = self.cursors.get_mut(&key) else {
                 continue;
             };
@@ -298,7 +333,7 @@ impl Fetcher {
             }
             let opened = cursor::check_crc(&header, &batch).and_then(|()| {
                 // A marker is not a record, but it may be compressed: it stays closed.
-                match header.is_control() {
+                match header.is_control() || is_aborted {
                     true => Ok(None),
                     false => RecordIter::new(&batch, self.options.batch_memory_max).map(Some),
                 }
@@ -313,7 +348,7 @@ impl Fetcher {
                     let error = damaged(&key, cursor.position, error);
                     // What follows is fetched again, so that nothing is skipped.
                     cursor.buffered = 0;
-                    self.batches.retain(|(other, _, _)| *other != key);
+                    self.batches.retain(|other| other.key != key);
                     return Err(error);
                 }
             }
@@ -331,25 +366,41 @@ fn damaged(key: &Key, offset: Offset, error: BatchError) -> ClientError {
     }
 }
 
+/// Whether a position past the end that `isolation` sees is also past the high watermark.
+async fn is_past_high_watermark(
+    client: &Client,
+    range: &PartitionRange,
+    position: Offset,
+    isolation: IsolationLevel,
+) -> Result<bool, ClientError> {
+    if isolation == IsolationLevel::ReadUncommitted {
+        return Ok(true);
+    }
+    let latest = [(range.partition, OffsetSpec::Latest)];
+    let ends = client.list_offsets(&range.topic, &latest).await?;
+    Ok(ends.values().flatten().all(|end| position > end.offset))
+}
+
 /// Finds the positions that `spec` describes. A time after the last record means its end.
 async fn look_up(
     client: &Client,
     topic: &str,
     ranges: &[&PartitionRange],
+    isolation: IsolationLevel,
     spec: impl Fn(&PartitionRange) -> Option<OffsetSpec>,
 ) -> Result<BTreeMap<PartitionId, Offset>, ClientError> {
     let asked: Vec<_> = ranges
         .iter()
         .filter_map(|range| Some((range.partition, spec(range)?)))
         .collect();
-    let found = client.list_offsets(topic, &asked).await?;
+    let found = client.list_offsets_with(topic, &asked, isolation).await?;
     let missing = |partition: &&PartitionId| found[*partition].is_none();
     let latest: Vec<_> = found
         .keys()
         .filter(missing)
         .map(|partition| (*partition, OffsetSpec::Latest))
         .collect();
-    let ends = client.list_offsets(topic, &latest).await?;
+    let ends = client.list_offsets_with(topic, &latest, isolation).await?;
     let listed = found.into_iter().chain(ends);
     Ok(listed
         .filter_map(|(partition, listed)| Some((partition, listed?.offset)))

@@ -1,10 +1,10 @@
 //! A small Kafka client for the command line, tests, checks and simulation.
 //!
-//! [`Connection`] speaks to one node, [`Client`] to a cluster; [`Producer`] and [`Fetcher`] write
-//! and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
+//! [`Connection`] speaks to one node, [`Client`] to a cluster; [`Producer`], [`TransactionalProducer`]
+//! and [`Fetcher`] write and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
 //! under simulation, and nothing here depends on hash order, or on a random number outside TLS and SCRAM.
 //! Keeps I14 towards the server: frames, arrays and uncompressed batches are bounded.
-//! Absent: consumer groups and transactions.
+//! Absent: membership in consumer groups.
 
 mod backoff;
 mod client;
@@ -18,8 +18,13 @@ mod metadata;
 mod pool;
 mod producer;
 mod security;
+mod transactional;
 
 pub use client::{AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials};
+pub use client::{
+    ActiveProducer, DescribedTransaction, HangingReason, ListedTransaction, OpenTransaction,
+    OpenTransactions, TransactionFilter,
+};
 pub use client::{
     Client, ClientOptions, CompactionProgress, CompactionState, ConfigChange, ConfigEntry,
     ConfigSource, ConfigTarget, CreatedTopic, DescribedGroup, Election, GroupEvent, GroupMember,
@@ -40,3 +45,7 @@ pub use producer::{
     partition_for_key,
 };
 pub use security::{Sasl, ScramMechanism, Secret, Security, SecurityError};
+pub use transactional::{
+    GroupMetadata, TransactionError, TransactionErrorKind, TransactionOptions,
+    TransactionalProducer,
+};

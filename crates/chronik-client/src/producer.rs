@@ -7,7 +7,7 @@
 //! idempotence none is written twice, whatever is tried again. A failure says whether the record
 //! may have been written all the same. Without idempotence and with more than one batch in
 //! flight, trying again may reorder or repeat batches, as in Kafka.
-//! Absent: transactions, and splitting a batch that the server finds too large.
+//! Absent: splitting a batch that the server finds too large.
 
 mod lane;
 mod partitioner;
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_io::task;
 use chronik_protocol::{Codec, RecordHeader};
-use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_types::{Offset, PartitionId, Timestamp, TransactionVersion};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::client::{Client, IfMissing, ProducerIdentity};
@@ -183,9 +183,39 @@ struct Queued {
 #[derive(Debug)]
 struct Core {
     client: Client,
-    pool: Pool,
+    pool: Arc<Pool>,
     options: ProducerOptions,
     identity: Option<ProducerIdentity>,
+    transactional: Option<Transactional>,
+    /// The first failure of a record that was sent with `identity`.
+    failure: Mutex<Option<ClientError>>,
+}
+
+impl Core {
+    fn record_failure(&self, cause: &ClientError) {
+        self.failure.lock().get_or_insert_with(|| cause.clone());
+    }
+}
+
+/// What the Produce requests of a transactional producer carry.
+#[derive(Clone, Debug)]
+pub(crate) struct Transactional {
+    pub(crate) id: String,
+    pub(crate) protocol: TransactionVersion,
+}
+
+impl ProducerOptions {
+    pub(crate) fn validate(&self) -> Result<(), ClientError> {
+        if self.idempotent && self.acks != Acks::All {
+            return Err(ClientError::Options("idempotence requires acks=all"));
+        }
+        if !(1..=5).contains(&self.in_flight) {
+            return Err(ClientError::Options(
+                "the number of in-flight batches must be from 1 to 5",
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Writes records. What was sent before it is dropped is still written if the runtime lives;
@@ -208,30 +238,52 @@ struct Known {
 impl Producer {
     /// Starts a producer; an idempotent one asks for its id now.
     pub async fn new(client: Client, options: ProducerOptions) -> Result<Self, ClientError> {
-        if options.idempotent && options.acks != Acks::All {
-            return Err(ClientError::Options("idempotence requires acks=all"));
-        }
-        if !(1..=5).contains(&options.in_flight) {
-            return Err(ClientError::Options(
-                "the number of in-flight batches must be from 1 to 5",
-            ));
-        }
+        options.validate()?;
         let identity = match options.idempotent {
             true => Some(client.init_producer_id().await?),
             false => None,
         };
+        Ok(Self::with_identity(client, options, identity, None))
+    }
+
+    pub(crate) fn with_identity(
+        client: Client,
+        options: ProducerOptions,
+        identity: Option<ProducerIdentity>,
+        transactional: Option<Transactional>,
+    ) -> Self {
         let buffer = usize::try_from(options.buffer_bytes).unwrap_or(usize::MAX);
-        Ok(Self {
+        Self {
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
             core: Arc::new(Core {
-                pool: Pool::new(client.options().connection.clone()),
+                pool: Arc::new(Pool::new(client.options().connection.clone())),
                 client,
                 options,
                 identity,
+                transactional,
+                failure: Mutex::default(),
             }),
             lanes: Mutex::default(),
             topics: Mutex::default(),
-        })
+        }
+    }
+
+    /// Continues with a new id or epoch, from sequence 0, on the same connections. The caller flushes first.
+    pub(crate) fn renew(&mut self, identity: ProducerIdentity) {
+        self.lanes.lock().clear();
+        self.core = Arc::new(Core {
+            client: self.core.client.clone(),
+            pool: Arc::clone(&self.core.pool),
+            options: self.core.options.clone(),
+            identity: Some(identity),
+            transactional: self.core.transactional.clone(),
+            failure: Mutex::default(),
+        });
+    }
+
+    /// The first failure of a record since the last [`Self::renew`].
+    pub(crate) fn failure(&self) -> Option<ClientError> {
+        self.core.failure.lock().clone()
     }
 
     /// The producer's id, if it is idempotent. A partition that failed continues with another.
@@ -282,7 +334,9 @@ impl Producer {
         let (sender, records) = mpsc::unbounded_channel();
         let lane = Lane::new(Arc::clone(&self.core), topic, partition, records);
         // A panic drops the senders of all results, which their receivers see.
-        drop(task::spawn_isolated(lane.run(), || ()));
+        let core = Arc::clone(&self.core);
+        let on_panic = move || core.record_failure(&ClientError::Stopped);
+        drop(task::spawn_isolated(lane.run(), on_panic));
         sender
     }
 

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use chronik_protocol::generated as m;
-use chronik_protocol::{ApiKey, Limits, Request, Str, decode_assignment};
+use chronik_protocol::{ApiKey, Limits, Str, decode_assignment};
 use chronik_types::{Offset, PartitionId, Timestamp};
 
 use super::Client;
 use super::admin::first;
-use crate::{ClientError, Connection};
+use super::coordinator::CoordinatorKey::Group;
+use crate::ClientError;
 
 /// The last versions of OffsetCommit and OffsetFetch that say topics by name.
 const BY_NAME_MAX: i16 = 9;
@@ -118,7 +119,7 @@ impl Client {
         };
         let max = 5;
         let (coordinator, described) = self
-            .coordinated(group, &request, max, |response| {
+            .coordinated(Group(group), &request, max, |response| {
                 let described = first(ApiKey::DescribeGroups, group, response.groups)?;
                 let code = described.error_code;
                 ClientError::check(ApiKey::DescribeGroups, group, code, None)?;
@@ -156,6 +157,19 @@ impl Client {
 
     /// What a group has committed.
     pub async fn group_offsets(&self, group: &str) -> Result<GroupOffsets, ClientError> {
+        self.fetch_offsets(group, false).await
+    }
+
+    /// What a group has committed, once no open transaction holds offsets of it (`require_stable`).
+    pub async fn stable_group_offsets(&self, group: &str) -> Result<GroupOffsets, ClientError> {
+        self.fetch_offsets(group, true).await
+    }
+
+    async fn fetch_offsets(
+        &self,
+        group: &str,
+        require_stable: bool,
+    ) -> Result<GroupOffsets, ClientError> {
         let request = m::OffsetFetchRequest {
             groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {
                 group_id: group.into(),
@@ -163,10 +177,11 @@ impl Client {
                 topics: None,
                 ..Default::default()
             }],
+            require_stable,
             ..Default::default()
         };
         let api = ApiKey::OffsetFetch;
-        let fetched = self.coordinated(group, &request, BY_NAME_MAX, |response| {
+        let fetched = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
             let of_group = first(api, group, response.groups)?;
             ClientError::check(api, group, of_group.error_code, None)?;
             let mut offsets = GroupOffsets::new();
@@ -216,7 +231,7 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
-        self.coordinated(group, &request, BY_NAME_MAX, |response| {
+        self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
             for topic in response.topics {
                 for part in topic.partitions {
                     let subject = format!("{}-{}", topic.name, part.partition_index);
@@ -234,54 +249,12 @@ impl Client {
         let request = m::DeleteGroupsRequest {
             groups_names: vec![group.into()],
         };
-        self.coordinated(group, &request, i16::MAX, |response| {
+        self.coordinated(Group(group), &request, i16::MAX, |response| {
             let result = first(ApiKey::DeleteGroups, group, response.results)?;
             ClientError::check(ApiKey::DeleteGroups, group, result.error_code, None)
         })
         .await
         .map(|_| ())
-    }
-
-    /// Asks the coordinator of a group, again and again while failures are retriable; the
-    /// coordinator's address and what `check` made of the answer.
-    async fn coordinated<R: Request + 'static, T>(
-        &self,
-        group: &str,
-        request: &R,
-        version_max: i16,
-        check: impl Fn(R::Response) -> Result<T, ClientError>,
-    ) -> Result<(String, T), ClientError> {
-        let mut retry = self.retry();
-        loop {
-            let done = async {
-                let connection = self.coordinator(group).await?;
-                let version = connection.pick_at_most(R::KEY, version_max)?;
-                let answer = check(connection.send(request, version).await?)?;
-                Ok((connection.addr().to_owned(), answer))
-            };
-            match done.await {
-                Err(error) => retry.again(error).await?,
-                done => return done,
-            }
-        }
-    }
-
-    async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
-        let api = ApiKey::FindCoordinator;
-        let request = m::FindCoordinatorRequest {
-            coordinator_keys: vec![group.into()],
-            ..Default::default()
-        };
-        let response = self.ask_any(&request).await?;
-        let found = first(api, group, response.coordinators)?;
-        let message = found.error_message.as_deref();
-        ClientError::check(api, group, found.error_code, message)?;
-        let host = if found.host.contains(':') {
-            format!("[{}]", found.host)
-        } else {
-            found.host.to_string()
-        };
-        self.connection(&format!("{host}:{}", found.port)).await
     }
 }
 

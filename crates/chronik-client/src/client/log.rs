@@ -15,7 +15,9 @@ use chronik_protocol::generated::list_offsets_request::{ListOffsetsPartition, Li
 use chronik_protocol::generated::{
     DeleteRecordsRequest, DescribeLogDirsRequest, ListOffsetsRequest, ListOffsetsResponse,
 };
-use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
+use chronik_types::{
+    ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp,
+};
 use tokio::task::JoinSet;
 
 use super::admin::first;
@@ -116,12 +118,23 @@ impl Client {
         topic: &str,
         partitions: &[(PartitionId, OffsetSpec)],
     ) -> Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError> {
+        self.list_offsets_with(topic, partitions, IsolationLevel::ReadUncommitted)
+            .await
+    }
+
+    /// As [`Self::list_offsets`]. With `read_committed`, a partition ends at its last stable offset.
+    pub async fn list_offsets_with(
+        &self,
+        topic: &str,
+        partitions: &[(PartitionId, OffsetSpec)],
+        isolation: IsolationLevel,
+    ) -> Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError> {
         let mut retry = self.retry();
         let mut found = BTreeMap::new();
         loop {
             let missing = partitions.iter().filter(|(id, _)| !found.contains_key(id));
             let missing: Vec<_> = missing.copied().collect();
-            match self.list_once(topic, &missing, &mut found).await {
+            match self.list_once(topic, &missing, isolation, &mut found).await {
                 Ok(()) => return Ok(found),
                 Err(error) => {
                     self.doubt(topic);
@@ -135,6 +148,7 @@ impl Client {
         &self,
         topic: &str,
         partitions: &[(PartitionId, OffsetSpec)],
+        isolation: IsolationLevel,
         found: &mut BTreeMap<PartitionId, Option<ListedOffset>>,
     ) -> Result<(), ClientError> {
         let mut by_leader: BTreeMap<String, Vec<ListOffsetsPartition>> = BTreeMap::new();
@@ -150,12 +164,12 @@ impl Client {
         for (addr, partitions) in by_leader {
             let request = ListOffsetsRequest {
                 replica_id: -1,
+                isolation_level: isolation as i8,
                 topics: vec![ListOffsetsTopic {
                     name: topic.into(),
                     partitions,
                 }],
                 timeout_ms: self.server_timeout_ms(),
-                ..ListOffsetsRequest::default()
             };
             let response = self.connection(&addr).await?.ask(&request).await?;
             let result = first(ApiKey::ListOffsets, topic, response.topics)?;

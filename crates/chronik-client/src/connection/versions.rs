@@ -48,12 +48,17 @@ pub(super) fn pick(api: ApiKey, offered: Option<RangeInclusive<i16>>, max: i16) 
     (highest >= *ours.start() && highest >= *offered.start()).then_some(highest)
 }
 
-/// Asks until both sides understand each other.
-pub(super) async fn ask(connection: &Connection) -> Result<Ranges, ClientError> {
-    let request = ApiVersionsRequest {
+/// The request with this client's name and version.
+pub(crate) fn request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
         client_software_name: Str::from_static("chronik"),
         client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
-    };
+    }
+}
+
+/// Asks until both sides understand each other.
+pub(super) async fn ask(connection: &Connection) -> Result<Ranges, ClientError> {
+    let request = request();
     let mut version = ApiKey::ApiVersions.newest_stable_version();
     loop {
         let frame = connection.send_raw(&request, version).await?;

@@ -12,6 +12,7 @@ pub(super) struct Cursor {
     /// Exclusive; `None` reads on for ever.
     stop: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
+    pub(super) last_stable_offset: Option<Offset>,
     /// A fetch for it is under way.
     pub(super) in_flight: bool,
     /// Batches that have come and are not opened yet.
@@ -24,6 +25,7 @@ impl Cursor {
             position,
             stop,
             high_watermark: None,
+            last_stable_offset: None,
             in_flight: false,
             buffered: 0,
         }

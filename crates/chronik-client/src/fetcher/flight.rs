@@ -11,9 +11,10 @@ use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_protocol::generated::{FetchRequest, FetchResponse};
 use chronik_protocol::{ApiKey, BatchError, BatchIter};
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, TopicId};
 
-use super::{Fetcher, Key, damaged};
+use super::aborted::AbortedTransactions;
+use super::{Buffered, Fetcher, Key, damaged};
 use crate::ClientError;
 use crate::client::Leader;
 
@@ -135,6 +136,7 @@ impl Fetcher {
             max_wait_ms: i32::try_from(max_wait).unwrap_or(i32::MAX),
             min_bytes: self.options.min_bytes,
             max_bytes: self.options.max_bytes,
+            isolation_level: self.options.isolation as i8,
             topics,
             ..FetchRequest::default()
         }
@@ -184,11 +186,22 @@ impl Fetcher {
         let subject = subject(key);
         ClientError::check(ApiKey::Fetch, &subject, data.error_code, None)?;
         cursor.high_watermark = Some(Offset::new(data.high_watermark));
+        cursor.last_stable_offset =
+            (data.last_stable_offset >= 0).then(|| Offset::new(data.last_stable_offset));
+        let mut aborted = AbortedTransactions::new(match self.options.isolation {
+            IsolationLevel::ReadCommitted => data.aborted_transactions.unwrap_or_default(),
+            IsolationLevel::ReadUncommitted => Vec::new(),
+        });
         let records = data.records.unwrap_or_default();
         let found = split(&records).map_err(|error| damaged(key, cursor.position, error))?;
         cursor.buffered += found.len();
         for (header, batch) in found {
-            self.batches.push_back((key.clone(), header, batch));
+            self.batches.push_back(Buffered {
+                key: key.clone(),
+                is_aborted: aborted.covers(&header, &batch),
+                header,
+                batch,
+            });
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! A fetcher against the fake node.
 
-use chronik_protocol::{ApiKey, BatchBuilder, Codec};
-use chronik_types::ErrorCode;
+use chronik_protocol::generated::fetch_response::AbortedTransaction;
+use chronik_protocol::{ApiKey, BatchBuilder, Codec, ProducerStamp};
+use chronik_types::{ErrorCode, TransactionResult};
 
 use super::*;
 use crate::ClientOptions;
@@ -256,4 +257,89 @@ async fn a_start_beyond_the_end_is_told_even_if_nothing_would_be_read() {
         matches!(error, ClientError::OffsetOutOfRange { .. }),
         "{error}"
     );
+}
+
+/// A transactional batch whose value is its offset, or a marker.
+fn transactional(offset: i64, producer_id: i64, marker: Option<TransactionResult>) -> Bytes {
+    let stamp = ProducerStamp {
+        producer_id,
+        producer_epoch: 0,
+        base_sequence: 0,
+    };
+    let mut builder = BatchBuilder::new(Codec::None)
+        .base_offset(offset)
+        .producer(stamp)
+        .transactional();
+    let key = marker.map(|result| [0, 0, 0, result as u8]);
+    if marker.is_some() {
+        builder = builder.control();
+    }
+    let value = offset.to_string();
+    builder
+        .push(
+            0,
+            key.as_ref().map(|key| &key[..]),
+            Some(value.as_bytes()),
+            &[],
+        )
+        .unwrap();
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn read_committed_skips_aborted_batches_and_the_position_moves_over_the_last_marker() {
+    let (commit, abort) = (
+        Some(TransactionResult::Commit),
+        Some(TransactionResult::Abort),
+    );
+    let log = [
+        (1, None),
+        (1, commit),
+        (1, None),
+        (2, None),
+        (1, None),
+        (1, abort),
+        (1, None),
+        (2, commit),
+        (1, commit),
+        (2, None),
+        (2, abort),
+    ];
+    let fake = Fake::start(&[("t", 1)]).await;
+    let batches = (0..)
+        .zip(log)
+        .map(|(offset, (producer, marker))| transactional(offset, producer, marker));
+    fake.lock().logs.insert("t".into(), vec![batches.collect()]);
+    let aborted = |(producer_id, first_offset)| AbortedTransaction {
+        producer_id,
+        first_offset,
+    };
+    fake.lock().transactions.aborted = [(2, 9), (1, 2)].map(aborted).into();
+    for (isolation, from, expected) in [
+        (IsolationLevel::ReadCommitted, 0, &[0, 3, 6][..]),
+        (IsolationLevel::ReadCommitted, 4, &[6]),
+        (IsolationLevel::ReadUncommitted, 0, &[0, 2, 3, 4, 6, 9]),
+    ] {
+        let ranges = [range(
+            0,
+            Start::Offset(Offset::new(from)),
+            Stop::HighWatermark,
+        )];
+        let options = FetcherOptions {
+            isolation,
+            ..FetcherOptions::default()
+        };
+        let mut fetcher = Fetcher::open(client(&fake).await, &ranges, options)
+            .await
+            .unwrap();
+        let mut offsets = Vec::new();
+        while let Some(record) = fetcher.next().await.unwrap() {
+            offsets.push(record.offset.get());
+        }
+        assert_eq!(offsets, expected);
+        assert_eq!(
+            fetcher.position("t", PartitionId::new(0)),
+            Some(Offset::new(11))
+        );
+    }
 }

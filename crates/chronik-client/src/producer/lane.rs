@@ -8,6 +8,7 @@
 //! Answers are looked at from the front of the window only. Keeps, with idempotence: a batch keeps
 //! its sequence number through all tries; once one has failed for good the numbers after it can
 //! never be accepted, so everything behind it fails too and the lane goes on with a new id.
+//! A transactional lane cannot change its id: it fails every later record.
 //! All batches in flight use one connection: a broker without state for the producer accepts any
 //! sequence, so a batch must not overtake an earlier one.
 
@@ -21,7 +22,9 @@ use bytes::Bytes;
 use chronik_protocol::generated::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::generated::{ProduceRequest, ProduceResponse};
 use chronik_protocol::{ApiKey, BatchBuilder, BatchError, ProducerStamp};
-use chronik_types::{ErrorCode, Instant, Offset, PartitionId, Sequence, Timestamp};
+use chronik_types::{
+    ErrorCode, Instant, Offset, PartitionId, Sequence, Timestamp, TransactionVersion,
+};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::{Acks, Core, Delivered, Queued, SendError};
@@ -30,6 +33,9 @@ use crate::{ClientError, Connection};
 
 /// The last version of Produce that names topics by their names.
 const LAST_WITH_NAMES: i16 = 12;
+
+/// The last version of Produce that does not add its partition to the transaction (KIP-890).
+const LAST_WITHOUT_IMPLICIT_ADD: i16 = 11;
 
 type Answer = Pin<Box<dyn Future<Output = Result<Delivered, ClientError>> + Send>>;
 
@@ -142,7 +148,7 @@ impl Lane {
                     answer,
                 });
             }
-            Err(cause) => fail(waiting, &cause, false),
+            Err(cause) => self.fail(waiting, &cause, false),
         }
     }
 
@@ -171,7 +177,7 @@ impl Lane {
         };
         match pushed {
             Ok(()) => waiting.push(one),
-            Err(error) => fail(vec![one], &self.batch_error(error), false),
+            Err(error) => self.fail(vec![one], &self.batch_error(error), false),
         }
     }
 
@@ -190,6 +196,9 @@ impl Lane {
         if self.core.options.idempotent {
             let identity = match self.identity {
                 Some(identity) => identity,
+                None if self.core.transactional.is_some() => {
+                    return Err(ClientError::EarlierFailed);
+                }
                 None => self.core.client.init_producer_id().await?,
             };
             self.identity = Some(identity);
@@ -198,6 +207,9 @@ impl Lane {
                 producer_epoch: identity.epoch.get(),
                 base_sequence: self.sequence.get(),
             });
+        }
+        if self.core.transactional.is_some() {
+            builder = builder.transactional();
         }
         let batch = builder.build().map_err(|error| self.batch_error(error))?;
         self.sequence = self.sequence.plus(count);
@@ -225,15 +237,16 @@ impl Lane {
                 message: "an earlier batch was not sent on this connection".to_owned(),
             });
         }
-        let max = if leader.topic_id.is_some() {
-            i16::MAX
-        } else {
-            LAST_WITH_NAMES
+        let transactional = self.core.transactional.as_ref();
+        let max = match (transactional.map(|t| t.protocol), leader.topic_id) {
+            (Some(TransactionVersion::V1), _) => LAST_WITHOUT_IMPLICIT_ADD,
+            (_, None) => LAST_WITH_NAMES,
+            (_, Some(_)) => i16::MAX,
         };
         let version = connection.pick_at_most(ApiKey::Produce, max)?;
         let acks = self.core.options.acks;
         let request = ProduceRequest {
-            transactional_id: None,
+            transactional_id: transactional.map(|t| t.id.as_str().into()),
             acks: acks.wire(),
             timeout_ms: self.core.client.server_timeout_ms(),
             topic_data: vec![TopicProduceData {
@@ -294,15 +307,27 @@ impl Lane {
     /// The batch at the front has failed for good.
     fn refuse(&mut self, cause: ClientError) {
         if let Some(front) = self.window.pop_front() {
-            fail(front.waiting, &cause, front.maybe_written);
+            self.fail(front.waiting, &cause, front.maybe_written);
         }
         if self.core.options.idempotent {
-            for flight in self.window.drain(..) {
+            for flight in std::mem::take(&mut self.window) {
                 // Its own answer is not known, and will not be.
-                fail(flight.waiting, &ClientError::EarlierFailed, true);
+                self.fail(flight.waiting, &ClientError::EarlierFailed, true);
             }
             self.identity = None;
             self.sequence = Sequence::new(0);
+        }
+    }
+
+    fn fail(&self, waiting: Vec<Waiting>, cause: &ClientError, maybe_written: bool) {
+        // Before the permits are released, so that a commit sees the failure after its flush.
+        self.core.record_failure(cause);
+        for one in waiting {
+            let cause = cause.clone();
+            let _ = one.done.send(Err(SendError {
+                cause,
+                maybe_written,
+            }));
         }
     }
 
@@ -322,7 +347,7 @@ impl Lane {
                     flight.maybe_written |= error.outcome_unknown();
                     left.push_back(flight);
                 }
-                Err(error) => fail(flight.waiting, &error, flight.maybe_written),
+                Err(error) => self.fail(flight.waiting, &error, flight.maybe_written),
             }
         }
         tokio::time::sleep(self.backoff).await;
@@ -346,16 +371,6 @@ impl Flight {
             // Whoever dropped the delivery does not want to know.
             let _ = one.done.send(Ok(delivered));
         }
-    }
-}
-
-fn fail(waiting: Vec<Waiting>, cause: &ClientError, maybe_written: bool) {
-    for one in waiting {
-        let cause = cause.clone();
-        let _ = one.done.send(Err(SendError {
-            cause,
-            maybe_written,
-        }));
     }
 }
 

@@ -1,0 +1,68 @@
+//! Finds the coordinator of a group or a transactional id, and sends it requests.
+
+use chronik_protocol::generated::FindCoordinatorRequest;
+use chronik_protocol::{ApiKey, Request};
+
+use super::Client;
+use super::admin::first;
+use crate::{ClientError, Connection};
+
+/// What a coordinator is responsible for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CoordinatorKey<'a> {
+    Group(&'a str),
+    Transaction(&'a str),
+}
+
+impl Client {
+    /// Sends a request to a coordinator, and retries while the failure is retriable. Returns the
+    /// coordinator's address and the result of `check`.
+    pub(super) async fn coordinated<R: Request + 'static, T>(
+        &self,
+        key: CoordinatorKey<'_>,
+        request: &R,
+        version_max: i16,
+        check: impl Fn(R::Response) -> Result<T, ClientError>,
+    ) -> Result<(String, T), ClientError> {
+        let mut retry = self.retry();
+        loop {
+            let done = async {
+                let connection = self.coordinator(key).await?;
+                let version = connection.pick_at_most(R::KEY, version_max)?;
+                let checked = check(connection.send(request, version).await?)?;
+                Ok((connection.addr().to_owned(), checked))
+            };
+            match done.await {
+                Err(error) => retry.again(error).await?,
+                done => return done,
+            }
+        }
+    }
+
+    /// Connects to the coordinator that any node names; one attempt.
+    pub(crate) async fn coordinator(
+        &self,
+        key: CoordinatorKey<'_>,
+    ) -> Result<Connection, ClientError> {
+        let api = ApiKey::FindCoordinator;
+        let (key_type, name) = match key {
+            CoordinatorKey::Group(group) => (0, group),
+            CoordinatorKey::Transaction(id) => (1, id),
+        };
+        let request = FindCoordinatorRequest {
+            key_type,
+            coordinator_keys: vec![name.into()],
+            ..Default::default()
+        };
+        let response = self.ask_any(&request).await?;
+        let found = first(api, name, response.coordinators)?;
+        let message = found.error_message.as_deref();
+        ClientError::check(api, name, found.error_code, message)?;
+        let host = if found.host.contains(':') {
+            format!("[{}]", found.host)
+        } else {
+            found.host.to_string()
+        };
+        self.connection(&format!("{host}:{}", found.port)).await
+    }
+}

@@ -1,0 +1,269 @@
+//! Finds the open transactions of partitions, and those among them that no coordinator will end.
+//!
+//! ```text
+//! DescribeProducers ─► ListTransactions, DescribeTransactions ─► DescribeProducers again
+//! ```
+//! A coordinator has a partition in a transaction from before the first record until after the marker.
+//! A transaction is therefore hanging, whatever its age, if it is open at the same offset both before and
+//! after the coordinators reported that they do not have it. A transaction is never called hanging while
+//! a coordinator is unavailable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use chronik_types::{ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp};
+
+use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
+use crate::{ClientError, Cluster, Topic};
+
+/// How long each step waits for a node, so that an unreachable node does not hide the others.
+const STEP_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The result of a search for open transactions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct OpenTransactions {
+    /// Sorted by topic, partition and start offset.
+    pub open: Vec<OpenTransaction>,
+    /// The partitions whose leader could not be queried, or whose open transactions could not be
+    /// compared with the coordinators'. They may have a hanging transaction.
+    pub unchecked: Vec<(String, PartitionId)>,
+    /// Why the first partition was left unchecked.
+    pub unchecked_reason: Option<String>,
+}
+
+/// A transaction that has records in a partition, and no marker yet.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OpenTransaction {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its producer, as the partition's leader describes it.
+    pub producer: ActiveProducer,
+    /// The offset of its first record.
+    pub start_offset: Offset,
+    /// Whether it is the partition's earliest open transaction, where `read_committed` consumers stop.
+    pub holds_last_stable_offset: bool,
+    /// The transactional id that has its producer id.
+    pub transactional_id: Option<String>,
+    /// When it started, if a coordinator manages it.
+    pub started: Option<Timestamp>,
+    /// Why no coordinator will end it.
+    pub hanging: Option<HangingReason>,
+}
+
+/// Why a transaction is hanging.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HangingReason {
+    /// No transactional id has the producer id.
+    UnknownProducer,
+    /// The coordinator does not have the partition in the producer's transaction.
+    PartitionNotInTransaction,
+}
+
+impl fmt::Display for HangingReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::UnknownProducer => "no transactional id has this producer id",
+            Self::PartitionNotInTransaction => {
+                "the coordinator has no open transaction with this partition"
+            }
+        })
+    }
+}
+
+/// What the coordinators have for some producer ids.
+struct Coordinated {
+    transactions: BTreeMap<ProducerId, DescribedTransaction>,
+    /// Set if a producer id may be missing although a coordinator has it.
+    incomplete: Option<&'static str>,
+}
+
+impl Client {
+    /// The open transactions of one topic, or of all. Fails only if the topics cannot be listed.
+    pub async fn open_transactions(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<OpenTransactions, ClientError> {
+        let topics = match topic {
+            Some(name) => [(name.to_owned(), self.topic(name, IfMissing::Fail).await?)].into(),
+            None => self.all_topics().await?,
+        };
+        let partitions = topics.iter().flat_map(|(name, topic)| {
+            let ids = topic.partitions.keys();
+            ids.map(move |id| (name.clone(), *id))
+        });
+        let partitions: BTreeSet<_> = partitions.collect();
+        let cluster = Cluster {
+            topics,
+            brokers: self.cluster().brokers.clone(),
+            ..Cluster::default()
+        };
+        let mut found = OpenTransactions::default();
+        let before = self.open_in(&cluster, &partitions, &mut found).await;
+        if !before.is_empty() {
+            let ids = before.iter().map(|open| open.producer.identity.id);
+            let coordinated = self.coordinated_producers(ids.collect());
+            let coordinated = match tokio::time::timeout(STEP_TIME_MAX, coordinated).await {
+                Ok(result) => result.map_err(|error| error.to_string()),
+                Err(_) => Err("a transaction coordinator is not available".to_owned()),
+            };
+            let partitions: BTreeSet<_> = before.iter().map(OpenTransaction::key).collect();
+            let after = self.open_in(&cluster, &partitions, &mut found).await;
+            found.compare(&before, &coordinated, after);
+        }
+        found.unchecked.sort();
+        found.unchecked.dedup();
+        Ok(found)
+    }
+
+    /// What the leaders report. Partitions without a report are added to `found.unchecked`.
+    async fn open_in(
+        &self,
+        cluster: &Cluster,
+        partitions: &BTreeSet<(String, PartitionId)>,
+        found: &mut OpenTransactions,
+    ) -> Vec<OpenTransaction> {
+        let mut open = Vec::new();
+        for (key, producers) in self
+            .producers_once(cluster, partitions, STEP_TIME_MAX)
+            .await
+        {
+            match producers {
+                Ok(producers) => open.extend(OpenTransaction::of_partition(&key, &producers)),
+                Err(error) => found.leave_unchecked(key, &error.to_string()),
+            }
+        }
+        open
+    }
+
+    async fn coordinated_producers(
+        &self,
+        ids: BTreeSet<ProducerId>,
+    ) -> Result<Coordinated, ClientError> {
+        let filter = TransactionFilter {
+            producer_ids: ids.iter().copied().collect(),
+            ..TransactionFilter::default()
+        };
+        let shards = self.transaction_state_topic().await?;
+        let mut transactions = BTreeMap::new();
+        for listed in self.list_transactions(&filter).await? {
+            if let Some(described) = self.describe_transaction(&listed.transactional_id).await? {
+                transactions.insert(listed.producer_id, described);
+            }
+        }
+        let incomplete = match transactions.len() < ids.len() {
+            true => self.why_list_is_incomplete(shards.as_ref()).await?,
+            false => None,
+        };
+        Ok(Coordinated {
+            transactions,
+            incomplete,
+        })
+    }
+
+    /// ListTransactions silently omits the ids of shards without a leader, and ids that the caller may
+    /// not describe. `shards` is `__transaction_state` before the list was requested.
+    async fn why_list_is_incomplete(
+        &self,
+        shards: Option<&Topic>,
+    ) -> Result<Option<&'static str>, ClientError> {
+        // Only an ACL for all transactional ids matches this name.
+        match self.describe_transaction("*").await {
+            Err(error) if error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
+                return Ok(Some("this user may not describe all transactional ids"));
+            }
+            other => drop(other?),
+        }
+        let leaders = |topic: Option<&Topic>| -> Vec<_> {
+            let partitions = topic.into_iter().flat_map(|t| t.partitions.values());
+            partitions.map(|p| (p.leader, p.leader_epoch)).collect()
+        };
+        let now = leaders(self.transaction_state_topic().await?.as_ref());
+        let is_stable = now == leaders(shards) && now.iter().all(|(leader, _)| leader.is_some());
+        Ok((!is_stable).then_some("a partition of __transaction_state has no stable leader"))
+    }
+
+    async fn transaction_state_topic(&self) -> Result<Option<Topic>, ClientError> {
+        match self
+            .refresh(Some(&[TRANSACTION_STATE]), IfMissing::Fail)
+            .await
+        {
+            Ok(cluster) => Ok(cluster.topics.get(TRANSACTION_STATE).cloned()),
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl OpenTransactions {
+    fn leave_unchecked(&mut self, key: (String, PartitionId), reason: &str) {
+        self.unchecked.push(key);
+        self.unchecked_reason
+            .get_or_insert_with(|| reason.to_owned());
+    }
+
+    /// Adds the transactions of `after`, with what the coordinators reported between the two.
+    fn compare(
+        &mut self,
+        before: &[OpenTransaction],
+        coordinated: &Result<Coordinated, String>,
+        after: Vec<OpenTransaction>,
+    ) {
+        let name = |open: &OpenTransaction| (open.key(), open.start_offset);
+        let before: BTreeSet<_> = before.iter().map(name).collect();
+        for mut open in after {
+            let is_same = before.contains(&name(&open));
+            match coordinated {
+                Err(reason) => self.leave_unchecked(open.key(), reason),
+                Ok(coordinated) => {
+                    let described = coordinated.transactions.get(&open.producer.identity.id);
+                    open.transactional_id = described.map(|d| d.transactional_id.clone());
+                    match (described, coordinated.incomplete) {
+                        // It started after the first step, so the coordinators' report may predate it.
+                        _ if !is_same => {}
+                        (Some(d), _) if d.partitions.contains(&open.key()) => {
+                            open.started = d.started
+                        }
+                        (Some(_), _) => {
+                            open.hanging = Some(HangingReason::PartitionNotInTransaction)
+                        }
+                        (None, None) => open.hanging = Some(HangingReason::UnknownProducer),
+                        (None, Some(reason)) => self.leave_unchecked(open.key(), reason),
+                    }
+                }
+            }
+            self.open.push(open);
+        }
+    }
+}
+
+impl OpenTransaction {
+    /// The open transactions of one partition, the earliest first.
+    fn of_partition(key: &(String, PartitionId), producers: &[ActiveProducer]) -> Vec<Self> {
+        let starts = producers
+            .iter()
+            .filter_map(|p| Some((p.transaction_start?, *p)));
+        let mut starts: Vec<_> = starts.collect();
+        starts.sort_by_key(|(start, _)| *start);
+        let open = |(index, (start_offset, producer))| Self {
+            topic: key.0.clone(),
+            partition: key.1,
+            producer,
+            start_offset,
+            holds_last_stable_offset: index == 0,
+            transactional_id: None,
+            started: None,
+            hanging: None,
+        };
+        starts.into_iter().enumerate().map(open).collect()
+    }
+
+    fn key(&self) -> (String, PartitionId) {
+        (self.topic.clone(), self.partition)
+    }
+}
+
+#[cfg(test)]
+mod tests;

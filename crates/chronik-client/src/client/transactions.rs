@@ -1,0 +1,183 @@
+//! Transactions as their coordinators see them: listing, describing and fencing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated as m;
+use chronik_types::{
+    ErrorCode, NodeId, PartitionId, ProducerEpoch, ProducerId, Timestamp, TransactionVersion,
+};
+
+use super::admin::first;
+use super::coordinator::CoordinatorKey::Transaction;
+use super::{Client, IfMissing, ProducerIdentity};
+use crate::ClientError;
+use crate::connection::api_versions_request;
+
+/// Which transactional ids to list. The default lists all.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TransactionFilter {
+    /// Only those in one of these states, by Kafka's names.
+    pub states: Vec<String>,
+    /// Only those with one of these producer ids.
+    pub producer_ids: Vec<ProducerId>,
+    /// Only those whose latest transaction started longer ago than this.
+    pub min_duration: Option<Duration>,
+}
+
+/// A transactional id in a list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedTransaction {
+    /// The transactional id.
+    pub transactional_id: String,
+    /// Its current producer id.
+    pub producer_id: ProducerId,
+    /// Kafka's name of its state, such as `Ongoing`.
+    pub state: String,
+    /// The node that coordinates it.
+    pub coordinator: NodeId,
+}
+
+/// A transactional id with its latest transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedTransaction {
+    /// The transactional id.
+    pub transactional_id: String,
+    /// Kafka's name of its state, such as `Ongoing`.
+    pub state: String,
+    /// Its current producer id and epoch.
+    pub producer: ProducerIdentity,
+    /// How long a transaction may be open.
+    pub timeout: Duration,
+    /// When its latest transaction started.
+    pub started: Option<Timestamp>,
+    /// The partitions that still get a marker, as far as the caller may describe their topics.
+    pub partitions: BTreeSet<(String, PartitionId)>,
+    /// The address of its coordinator.
+    pub coordinator: String,
+}
+
+impl Client {
+    /// The transaction protocol of the cluster's finalised `transaction.version`.
+    pub async fn transaction_version(&self) -> Result<TransactionVersion, ClientError> {
+        let request = api_versions_request();
+        let mut retry = self.retry();
+        loop {
+            match self.ask_any(&request).await {
+                Ok(response) => {
+                    ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
+                    let mut features = response.finalized_features.iter();
+                    let found = features.find(|f| f.name.as_str() == TransactionVersion::NAME);
+                    let level = found.map_or(0, |feature| feature.max_version_level);
+                    return Ok(TransactionVersion::from_level(level));
+                }
+                Err(error) => retry.again(error).await?,
+            }
+        }
+    }
+
+    /// The transactional ids of all nodes that the caller may describe, sorted.
+    pub async fn list_transactions(
+        &self,
+        filter: &TransactionFilter,
+    ) -> Result<Vec<ListedTransaction>, ClientError> {
+        let mut retry = self.retry();
+        loop {
+            match self.list_transactions_once(filter).await {
+                Err(error) => retry.again(error).await?,
+                done => return done,
+            }
+        }
+    }
+
+    async fn list_transactions_once(
+        &self,
+        filter: &TransactionFilter,
+    ) -> Result<Vec<ListedTransaction>, ClientError> {
+        let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        let request = m::ListTransactionsRequest {
+            state_filters: filter.states.iter().map(Into::into).collect(),
+            producer_id_filters: filter.producer_ids.iter().map(|id| id.get()).collect(),
+            duration_filter: filter.min_duration.map_or(-1, millis),
+            transactional_id_pattern: None,
+        };
+        let cluster = self.refresh(Some(&[]), IfMissing::Fail).await?;
+        let mut listed = Vec::new();
+        for (node, broker) in &cluster.brokers {
+            let response = self.connection(&broker.addr).await?.ask(&request).await?;
+            ClientError::check(ApiKey::ListTransactions, "", response.error_code, None)?;
+            if !response.unknown_state_filters.is_empty() {
+                return Err(ClientError::Options("unknown transaction state"));
+            }
+            for found in response.transaction_states {
+                listed.push(ListedTransaction {
+                    transactional_id: found.transactional_id.to_string(),
+                    producer_id: ProducerId::new(found.producer_id),
+                    state: found.transaction_state.to_string(),
+                    coordinator: *node,
+                });
+            }
+        }
+        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        Ok(listed)
+    }
+
+    /// Describes a transactional id; `None` if its coordinator does not know it.
+    pub async fn describe_transaction(
+        &self,
+        id: &str,
+    ) -> Result<Option<DescribedTransaction>, ClientError> {
+        let api = ApiKey::DescribeTransactions;
+        let request = m::DescribeTransactionsRequest {
+            transactional_ids: vec![id.into()],
+        };
+        let described = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
+            let found = first(api, id, response.transaction_states)?;
+            if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
+                return Ok(None);
+            }
+            ClientError::check(api, id, found.error_code, None)?;
+            Ok(Some(found))
+        });
+        let (coordinator, Some(found)) = described.await? else {
+            return Ok(None);
+        };
+        let partitions = found.topics.iter().flat_map(|topic| {
+            let ids = topic.partitions.iter();
+            ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
+        });
+        let started = found.transaction_start_time_ms;
+        Ok(Some(DescribedTransaction {
+            transactional_id: id.to_owned(),
+            state: found.transaction_state.to_string(),
+            producer: ProducerIdentity {
+                id: ProducerId::new(found.producer_id),
+                epoch: ProducerEpoch::new(found.producer_epoch),
+            },
+            timeout: Duration::from_millis(found.transaction_timeout_ms.try_into().unwrap_or(0)),
+            started: (started >= 0).then(|| Timestamp::from_millis(started)),
+            partitions: partitions.collect(),
+            coordinator,
+        }))
+    }
+
+    /// Fences the producer of a transactional id, and waits until its open transaction is aborted.
+    /// A transaction that is already committing completes. Creates the id if it does not exist.
+    pub async fn fence_producer(&self, id: &str) -> Result<ProducerIdentity, ClientError> {
+        let request = m::InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            // No transaction runs with this timeout; it only has to be one that every broker accepts.
+            transaction_timeout_ms: 1,
+            ..Default::default()
+        };
+        let fenced = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
+            ClientError::check(ApiKey::InitProducerId, id, response.error_code, None)?;
+            Ok(ProducerIdentity {
+                id: ProducerId::new(response.producer_id),
+                epoch: ProducerEpoch::new(response.producer_epoch),
+            })
+        });
+        Ok(fenced.await?.1)
+    }
+}

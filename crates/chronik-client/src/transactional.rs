@@ -1,0 +1,343 @@
+//! A producer whose records and offsets commit or abort together, in either transaction protocol.
+//!
+//! ```text
+//! Ready ─ send, send_offsets ─► Open ─ commit, abort ─► Ending ─ response ─► Ready
+//!                                 └─ a failure ─► Abortable ─ abort ─┘
+//! any state ─ a coordinator rejects the epoch ─► Fenced
+//! ```
+//! A transaction commits only if all its records and offsets were acknowledged. In the first protocol
+//! the epoch is bumped (KIP-360) after a failure, because sequence numbers may have a gap, and after an
+//! EndTxn without a response, which could otherwise arrive late and end the next transaction.
+//! Absent: choosing partitions, and two-phase commit (KIP-939).
+
+mod error;
+mod session;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_types::{ErrorCode, PartitionId, TransactionResult, TransactionVersion};
+
+use crate::producer::Transactional;
+use crate::{
+    Client, ClientError, Delivery, GroupOffsets, Producer, ProducerIdentity, ProducerOptions,
+    ProducerRecord,
+};
+use error::TransactionErrorKind::{Abortable, Failed, Fenced, Unknown};
+use error::is_fenced;
+pub use error::{TransactionError, TransactionErrorKind};
+use session::Session;
+
+/// How a transactional producer behaves.
+#[derive(Clone, Debug)]
+pub struct TransactionOptions {
+    /// `None` selects the protocol by the cluster's finalised `transaction.version`.
+    pub protocol: Option<TransactionVersion>,
+    /// How long a transaction may be open before the coordinator aborts it.
+    pub timeout: Duration,
+    /// How records are written; must be idempotent.
+    pub producer: ProducerOptions,
+}
+
+impl Default for TransactionOptions {
+    /// The cluster's protocol, 60 s, and the default producer.
+    fn default() -> Self {
+        Self {
+            protocol: None,
+            timeout: Duration::from_secs(60),
+            producer: ProducerOptions::default(),
+        }
+    }
+}
+
+/// The consumer whose offsets a transaction commits. The group coordinator rejects a stale one (KIP-447).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupMetadata {
+    /// The group id.
+    pub group: String,
+    /// The member's generation.
+    pub generation: Option<i32>,
+    /// The member id.
+    pub member_id: Option<String>,
+    /// The instance id of a static member.
+    pub instance_id: Option<String>,
+}
+
+impl GroupMetadata {
+    /// A consumer that is not a member of the group.
+    pub fn standalone(group: &str) -> Self {
+        Self {
+            group: group.to_owned(),
+            generation: None,
+            member_id: None,
+            instance_id: None,
+        }
+    }
+}
+
+/// Writes transactions. The first record or offset after a commit or abort starts the next one.
+#[derive(Debug)]
+pub struct TransactionalProducer {
+    session: Session,
+    producer: Producer,
+    state: State,
+    /// In the first protocol: what the coordinator has added to the open transaction.
+    partitions: BTreeSet<(String, PartitionId)>,
+    groups: BTreeSet<String>,
+    /// In the first protocol: whether the next transaction needs a new epoch.
+    needs_epoch_bump: bool,
+}
+
+#[derive(Clone, Debug)]
+enum State {
+    Ready,
+    Open,
+    Abortable(ClientError),
+    /// EndTxn was sent with this result, and has not succeeded yet.
+    Ending(TransactionResult),
+    Fenced(ClientError),
+}
+
+impl TransactionalProducer {
+    /// Fences earlier producers with this transactional id, and waits until their transaction has ended.
+    pub async fn init(
+        client: Client,
+        transactional_id: &str,
+        options: TransactionOptions,
+    ) -> Result<Self, TransactionError> {
+        let started = Self::start(client, transactional_id, options).await;
+        started.map_err(|cause| Failed.because(cause))
+    }
+
+    async fn start(
+        client: Client,
+        id: &str,
+        options: TransactionOptions,
+    ) -> Result<Self, ClientError> {
+        options.producer.validate()?;
+        if !options.producer.idempotent {
+            return Err(ClientError::Options("transactions require idempotence"));
+        }
+        let finalised = client.transaction_version().await?;
+        let protocol = options.protocol.unwrap_or(finalised);
+        if protocol > finalised {
+            return Err(ClientError::Options(
+                "transaction protocol 2 requires a cluster with transaction.version 2",
+            ));
+        }
+        let mut session = Session::new(client.clone(), id, protocol, options.timeout);
+        let identity = session.init_producer_id(None).await?;
+        let transactional = Transactional {
+            id: id.to_owned(),
+            protocol,
+        };
+        Ok(Self {
+            session,
+            producer: Producer::with_identity(
+                client,
+                options.producer,
+                Some(identity),
+                Some(transactional),
+            ),
+            state: State::Ready,
+            partitions: BTreeSet::new(),
+            groups: BTreeSet::new(),
+            needs_epoch_bump: false,
+        })
+    }
+
+    /// The current producer id and epoch.
+    pub fn identity(&self) -> ProducerIdentity {
+        let identity = self.producer.identity();
+        identity.expect("a transactional producer is created with an identity")
+    }
+
+    /// The protocol in use.
+    pub fn protocol(&self) -> TransactionVersion {
+        self.session.protocol
+    }
+
+    /// Adds partitions to the transaction with one request, where [`Self::send`] would use one for
+    /// each. The second protocol needs no request.
+    pub async fn add_partitions(
+        &mut self,
+        partitions: &[(String, PartitionId)],
+    ) -> Result<(), TransactionError> {
+        let new = partitions
+            .iter()
+            .filter(|key| !self.partitions.contains(key));
+        let mut new: BTreeSet<_> = new.cloned().collect();
+        if new.is_empty() || self.protocol() == TransactionVersion::V2 {
+            return Ok(());
+        }
+        self.open().await?;
+        let added = self.session.add_partitions(self.identity(), &new).await;
+        added.map_err(|cause| self.fail(cause))?;
+        self.partitions.append(&mut new);
+        Ok(())
+    }
+
+    /// Queues a record. If its [`Delivery`] fails, so does the commit; the delivery may be dropped.
+    pub async fn send(
+        &mut self,
+        topic: &str,
+        partition: PartitionId,
+        record: ProducerRecord,
+    ) -> Result<Delivery, TransactionError> {
+        self.open().await?;
+        self.add_partitions(&[(topic.to_owned(), partition)])
+            .await?;
+        let queued = self.producer.send(topic, Some(partition), record).await;
+        queued.map_err(|cause| self.fail(cause))
+    }
+
+    /// Commits a group's offsets if, and only if, the transaction commits.
+    pub async fn send_offsets(
+        &mut self,
+        group: &GroupMetadata,
+        offsets: &GroupOffsets,
+    ) -> Result<(), TransactionError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        self.open().await?;
+        let identity = self.identity();
+        if self.protocol() == TransactionVersion::V1 && !self.groups.contains(&group.group) {
+            let added = self.session.add_offsets(identity, &group.group).await;
+            added.map_err(|cause| self.fail(cause))?;
+            self.groups.insert(group.group.clone());
+        }
+        let committed = self.session.commit_offsets(identity, group, offsets).await;
+        committed.map_err(|cause| self.fail(cause))
+    }
+
+    /// Waits until every record so far has its result.
+    pub async fn flush(&self) {
+        self.producer.flush().await;
+    }
+
+    /// Flushes and commits. Without an open transaction it does nothing.
+    pub async fn commit(&mut self) -> Result<(), TransactionError> {
+        self.flush().await;
+        match &self.state {
+            State::Ready => return Ok(()),
+            State::Ending(TransactionResult::Commit) => {}
+            _ => self.open().await?,
+        }
+        self.end(TransactionResult::Commit).await
+    }
+
+    /// Flushes and aborts. Without an open transaction it does nothing.
+    pub async fn abort(&mut self) -> Result<(), TransactionError> {
+        self.flush().await;
+        match &self.state {
+            State::Ready => Ok(()),
+            State::Fenced(cause) => Err(Fenced.because(cause.clone())),
+            State::Ending(TransactionResult::Commit) => Err(unfinished()),
+            State::Open | State::Abortable(_) | State::Ending(TransactionResult::Abort) => {
+                self.end(TransactionResult::Abort).await
+            }
+        }
+    }
+
+    /// Starts a transaction, or checks that the open one can still commit.
+    async fn open(&mut self) -> Result<(), TransactionError> {
+        match &self.state {
+            State::Ready => {
+                self.bump_epoch().await?;
+                self.state = State::Open;
+                Ok(())
+            }
+            State::Open => match self.producer.failure() {
+                // A leader also rejects the epoch after a timeout; the abort finds out which it was.
+                Some(cause) => Err(self.require_abort(cause)),
+                None => Ok(()),
+            },
+            State::Abortable(cause) => Err(Abortable.because(cause.clone())),
+            State::Ending(_) => Err(unfinished()),
+            State::Fenced(cause) => Err(Fenced.because(cause.clone())),
+        }
+    }
+
+    async fn bump_epoch(&mut self) -> Result<(), TransactionError> {
+        if !self.needs_epoch_bump {
+            return Ok(());
+        }
+        match self.session.init_producer_id(Some(self.identity())).await {
+            Ok(identity) => {
+                self.producer.renew(identity);
+                self.needs_epoch_bump = false;
+                Ok(())
+            }
+            Err(cause) if is_fenced(&cause) => Err(self.fail(cause)),
+            Err(cause) => Err(Failed.because(cause)),
+        }
+    }
+
+    async fn end(&mut self, result: TransactionResult) -> Result<(), TransactionError> {
+        let previous = std::mem::replace(&mut self.state, State::Ending(result));
+        if !matches!(previous, State::Ending(_)) {
+            self.session.is_in_doubt = false;
+        }
+        let is_first_protocol = self.protocol() == TransactionVersion::V1;
+        let ended = self.session.end(self.identity(), result).await;
+        let is_in_doubt = self.session.is_in_doubt;
+        let has_invalid_state =
+            |cause: &ClientError| cause.code() == Some(ErrorCode::InvalidTxnState);
+        let is_empty = is_first_protocol && self.partitions.is_empty() && self.groups.is_empty();
+        match (ended, result) {
+            (Ok(Some(identity)), _) => self.producer.renew(identity),
+            (Ok(None), _) => {
+                self.needs_epoch_bump |= is_in_doubt || self.producer.failure().is_some()
+            }
+            // No AddPartitionsToTxn took effect, so there was nothing to abort.
+            (Err(cause), TransactionResult::Abort) if is_empty && has_invalid_state(&cause) => {
+                self.needs_epoch_bump = true;
+            }
+            (Err(cause), TransactionResult::Abort) if is_fenced(&cause) => {
+                return Err(self.fail(cause));
+            }
+            (Err(cause), _) if is_in_doubt => return Err(Unknown.because(cause)),
+            (Err(cause), TransactionResult::Commit) if is_definite(&cause) => {
+                return Err(self.fail(cause));
+            }
+            (Err(cause), _) => {
+                self.state = previous;
+                return Err(Failed.because(cause));
+            }
+        }
+        self.state = State::Ready;
+        self.partitions.clear();
+        self.groups.clear();
+        Ok(())
+    }
+
+    /// Records a failure that keeps the transaction from committing.
+    fn fail(&mut self, cause: ClientError) -> TransactionError {
+        if is_fenced(&cause) {
+            self.state = State::Fenced(cause.clone());
+            return Fenced.because(cause);
+        }
+        self.require_abort(cause)
+    }
+
+    fn require_abort(&mut self, cause: ClientError) -> TransactionError {
+        self.state = State::Abortable(cause.clone());
+        self.needs_epoch_bump = self.protocol() == TransactionVersion::V1;
+        Abortable.because(cause)
+    }
+}
+
+/// Whether the coordinator refused a commit for a reason that a retry does not remove.
+fn is_definite(error: &ClientError) -> bool {
+    error.code().is_some_and(|code| !code.is_retriable())
+}
+
+fn unfinished() -> TransactionError {
+    Unknown.because(ClientError::Options(
+        "the last commit or abort must be repeated first",
+    ))
+}
+
+#[cfg(test)]
+mod tests;
