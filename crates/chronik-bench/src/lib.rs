@@ -6,8 +6,8 @@
 //! ```
 //! Keeps: a fixed rate is open loop, so latency counts from the intended send time; every run reads
 //! its topic back and counts lost, duplicated and corrupt records. Producers and consumers work on
-//! whole batches and make no allocation or system call per record.
-//! Absent: consumer groups (consumers are assigned their partitions), transactions, TLS and SASL.
+//! whole batches and make no allocation or system call per record, except in the `txn` workload.
+//! Absent: consumer groups (consumers are assigned their partitions).
 
 mod alarm;
 mod consumer;
@@ -23,10 +23,11 @@ mod producer;
 pub mod report;
 mod router;
 mod run;
+mod transactions;
 
 pub use failover::Fault;
 pub use load::{Checked, Checker, Destination, Load, Written};
 pub use local_cluster::LocalCluster;
-pub use options::{Limit, Options, Workload};
+pub use options::{Limit, Options, TransactionLoad, Workload};
 pub use report::Report;
 pub use run::{Progress, run};

@@ -23,6 +23,11 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 pub(crate) struct DueTimes(Vec<(u64, u64)>);
 
 impl DueTimes {
+    /// Records that were all due at the same time.
+    pub(crate) fn of(due_ns: u64, count: u64) -> Self {
+        Self(vec![(due_ns, count)])
+    }
+
     pub(crate) fn push(&mut self, due_ns: u64) {
         match self.0.last_mut() {
             Some((last, count)) if *last == due_ns => *count += 1,

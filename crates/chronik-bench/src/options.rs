@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chronik_client::{Acks, ClientOptions, ConnectionOptions};
 use chronik_protocol::Codec;
+use chronik_types::TransactionVersion;
 
 use crate::payload::HEADER_BYTES;
 
@@ -23,16 +24,58 @@ pub enum Workload {
     Mixed,
     /// As [`Self::EndToEnd`], with a fault in between.
     Failover,
+    /// Transactional producers, and a `read_committed` read-back.
+    Transactions(TransactionLoad),
+}
+
+/// The transactions of [`Workload::Transactions`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionLoad {
+    /// The records of each transaction.
+    pub records: u32,
+    /// The partitions that share the records of a transaction.
+    pub partitions: u32,
+    /// The share of transactions that are aborted, below 100.
+    pub abort_percent: u8,
+    /// `None` is the cluster's finalised `transaction.version`.
+    pub protocol: Option<TransactionVersion>,
+}
+
+impl TransactionLoad {
+    /// Ten records in one partition, always committed, in the cluster's protocol.
+    pub const DEFAULT: Self = Self {
+        records: 10,
+        partitions: 1,
+        abort_percent: 0,
+        protocol: None,
+    };
+
+    fn check(self, partitions: i32) -> Result<(), String> {
+        let width = self.partitions;
+        if i64::from(width) > i64::from(partitions) {
+            return Err(format!(
+                "--transaction-partitions {width} is more than --partitions {partitions}"
+            ));
+        }
+        if width > self.records {
+            return Err(format!(
+                "--transaction-partitions {width} is more than --transaction-records {}",
+                self.records
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Workload {
     /// Every workload.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Produce,
         Self::Consume,
         Self::EndToEnd,
         Self::Mixed,
         Self::Failover,
+        Self::Transactions(TransactionLoad::DEFAULT),
     ];
 
     /// Its subcommand.
@@ -43,6 +86,7 @@ impl Workload {
             Self::EndToEnd => "e2e",
             Self::Mixed => "mixed",
             Self::Failover => "failover",
+            Self::Transactions(_) => "txn",
         }
     }
 
@@ -129,7 +173,10 @@ impl Options {
                 self.consumers
             ));
         }
-        Ok(())
+        match self.workload {
+            Workload::Transactions(load) => load.check(partitions),
+            _ => Ok(()),
+        }
     }
 
     /// The options of every client of a run.

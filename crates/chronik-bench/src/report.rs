@@ -39,6 +39,8 @@ pub struct Report {
     /// Latency is from the intended send time to the consumer; in `consume`, that of a Fetch.
     pub consume: Option<Measurement>,
     pub failover: Option<Failover>,
+    /// In `txn`, where the latency of `produce` ends with the response to the commit.
+    pub transactions: Option<Transactions>,
     /// `None` if an error prevented it.
     pub read_back: Option<ReadBack>,
     pub retried_batches: u64,
@@ -133,6 +135,26 @@ pub struct Failover {
     pub at_seconds: f64,
 }
 
+/// The transactions of a `txn` run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Transactions {
+    /// The level of `transaction.version` that the producers used.
+    pub protocol: i16,
+    pub records_per_transaction: u32,
+    pub partitions_per_transaction: u32,
+    pub abort_percent: u8,
+    /// Without the warm-up.
+    pub committed: u64,
+    /// Committed transactions.
+    pub per_second: f64,
+    /// The EndTxn request alone, after all records were acknowledged.
+    pub commit_latency_ms: Latency,
+    /// Including the warm-up.
+    pub aborted: u64,
+    /// Records of aborted transactions that the `read_committed` read-back returned.
+    pub aborted_records_read: u64,
+}
+
 /// All records of the run, including those of the warm-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadBack {
@@ -196,13 +218,25 @@ impl Report {
             self.errors
                 .insert(0, format!("the read-back found {counts} records"));
         }
+        let aborted_read = self
+            .transactions
+            .as_ref()
+            .map_or(0, |t| t.aborted_records_read);
+        if aborted_read > 0 {
+            self.errors.push(format!(
+                "the read-back returned {aborted_read} records of aborted transactions"
+            ));
+        }
         if self.errors.is_empty() && self.measurements().next().is_none() {
             self.errors
                 .push("no record was measured: raise --duration or --rate".to_owned());
         }
         self.passed = self.errors.is_empty();
+        // Aborted records count towards the rate, but not towards the throughput.
+        let aborted = self.transactions.as_ref().map_or(0, |t| t.abort_percent);
+        let expected = RATE_REACHED * (1.0 - f64::from(aborted) / 100.0);
         if let (true, Some(rate), Some(produce)) = (self.passed, self.client.rate, &self.produce)
-            && (produce.records_per_second < rate as f64 * RATE_REACHED || self.unsent_records > 0)
+            && (produce.records_per_second < rate as f64 * expected || self.unsent_records > 0)
         {
             self.warnings.push(format!(
                 "the rate of {rate} records/s was not reached ({} records were never sent), so latencies include the time in the producers' backlog",

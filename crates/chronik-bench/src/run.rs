@@ -20,9 +20,10 @@ use crate::ledger::Tally;
 use crate::meter::{Meter, nanos};
 use crate::payload::{KEY_BYTES, Payloads};
 use crate::producer::{Produced, Producer};
-use crate::report::{self, Failover, ReadBack, Report, Sample};
+use crate::report::{self, Failover, ReadBack, Report, Sample, Transactions};
 use crate::router::Target;
-use crate::{Fault, Limit, Options, Workload, environment};
+use crate::transactions::{self, Meters, Writer};
+use crate::{Fault, Limit, Options, TransactionLoad, Workload, environment};
 
 /// The timeline of a run with a duration has about this many samples.
 const SAMPLES: u32 = 100;
@@ -134,9 +135,13 @@ pub async fn run(
         options,
         Instant::now(),
     );
-    let mut producers = Vec::new();
+    let (mut producers, mut writers) = (Vec::new(), Vec::new());
     for id in 0..options.producers {
-        producers.push(Producer::connect(Arc::clone(&context), id).await?);
+        let context = Arc::clone(&context);
+        match options.workload {
+            Workload::Transactions(load) => writers.push(Writer::connect(context, load, id).await?),
+            _ => producers.push(Producer::connect(context, id).await?),
+        }
     }
     // Metadata names the leader of a new partition before that broker accepts records for it.
     high_watermarks(&context.target).await?;
@@ -155,7 +160,11 @@ pub async fn run(
             ..Report::default()
         },
     };
-    if let Err(error) = Box::pin(run.execute(producers, fault)).await {
+    let executed = match options.workload {
+        Workload::Transactions(load) => Box::pin(run.transact(load, writers)).await,
+        _ => Box::pin(run.execute(producers, fault)).await,
+    };
+    if let Err(error) = executed {
         run.report.errors.push(error);
     }
     run.report.conclude();
@@ -226,6 +235,47 @@ impl Run<'_> {
             read_back = worst_of(read_back, followed);
         }
         self.report.read_back = Some(read_back);
+        Ok(())
+    }
+
+    async fn transact(
+        &mut self,
+        load: TransactionLoad,
+        writers: Vec<Writer>,
+    ) -> Result<(), String> {
+        let context = Arc::clone(&self.context);
+        let protocol = writers.first().map_or(0, |writer| writer.protocol() as i16);
+        let begin_ns = context.now_ns();
+        let [records, commits] = [(); 2].map(|()| context.meter(begin_ns, context.options.warmup));
+        let meters = Arc::new(Meters { records, commits });
+        let phase = Phase {
+            name: "measuring",
+            produce: Some(&meters.records),
+            consume: None,
+        };
+        let work = transactions::transact(writers, begin_ns, &meters);
+        let transacted = self.observe(&phase, work).await;
+
+        let (report, now_ns) = (&mut self.report, context.now_ns());
+        let commits = meters.commits.finish(now_ns).unwrap_or_default();
+        report.produce = meters.records.finish(now_ns);
+        report.unsent_records = transacted.unsent;
+        let figures = report.transactions.insert(Transactions {
+            protocol,
+            records_per_transaction: load.records,
+            partitions_per_transaction: load.partitions,
+            abort_percent: load.abort_percent,
+            committed: commits.records,
+            per_second: commits.records_per_second,
+            commit_latency_ms: commits.latency_ms,
+            aborted: transacted.aborted_transactions,
+            aborted_records_read: 0,
+        });
+        // The transaction of a failed producer stays open, and would block the read-back.
+        transacted.error.map_or(Ok(()), Err)?;
+        let (tally, aborted) = transactions::read_back(&context).await?;
+        figures.aborted_records_read = aborted;
+        report.read_back = Some(tally.compare(&transacted.committed));
         Ok(())
     }
 

@@ -32,6 +32,18 @@ pub struct Ratio {
     pub higher_is_better: bool,
 }
 
+impl Ratio {
+    fn new(name: String, a: f64, b: f64, higher_is_better: bool) -> Self {
+        Self {
+            name,
+            a,
+            b,
+            ratio: (a > 0.0).then_some(b / a),
+            higher_is_better,
+        }
+    }
+}
+
 impl Comparison {
     /// Compares the figures that both results have.
     pub fn new(a: &Report, b: &Report) -> Self {
@@ -41,13 +53,7 @@ impl Comparison {
                 continue;
             };
             let mut add = |name: &str, a: f64, b: f64, higher_is_better| {
-                ratios.push(Ratio {
-                    name: format!("{side} {name}"),
-                    a,
-                    b,
-                    ratio: (a > 0.0).then_some(b / a),
-                    higher_is_better,
-                });
+                ratios.push(Ratio::new(format!("{side} {name}"), a, b, higher_is_better));
             };
             add(
                 "records/s",
@@ -66,6 +72,18 @@ impl Comparison {
             }
             if a.failover.is_some() && b.failover.is_some() {
                 add("gap ms", of_a.longest_gap_ms, of_b.longest_gap_ms, false);
+            }
+        }
+        if let (Some(a), Some(b)) = (&a.transactions, &b.transactions) {
+            ratios.push(Ratio::new(
+                "transactions/s".to_owned(),
+                a.per_second,
+                b.per_second,
+                true,
+            ));
+            let latencies = a.commit_latency_ms.named().into_iter();
+            for ((name, a), (_, b)) in latencies.zip(b.commit_latency_ms.named()) {
+                ratios.push(Ratio::new(format!("commit {name} ms"), a, b, false));
             }
         }
         Self {

@@ -59,6 +59,16 @@ impl Report {
             ("machine", self.machine.describe()),
             ("bench", format!("chronik {}", self.bench_version)),
         ]);
+        if let Some(t) = &self.transactions {
+            let shape = format!(
+                "protocol {}, {} in {}, {} % aborted",
+                t.protocol,
+                plural(t.records_per_transaction.into(), "record"),
+                plural(t.partitions_per_transaction.into(), "partition"),
+                t.abort_percent
+            );
+            conditions.insert(conditions.len() - 2, ("transaction", shape));
+        }
         conditions
     }
 
@@ -86,6 +96,25 @@ impl Report {
             };
             let gaps: Vec<String> = self.measurements().map(gap).collect();
             findings.push(("gap", gaps.join(", ")));
+        }
+        if let Some(t) = &self.transactions {
+            let latency = t
+                .commit_latency_ms
+                .named()
+                .map(|(name, millis)| format!("{name} {}", number(millis)));
+            let committed = format!("{} transactions, {}/s", t.committed, number(t.per_second));
+            findings.push(("committed", committed));
+            findings.push(("commit ms", latency.join(", ")));
+            if t.aborted > 0 {
+                let aborted = plural(t.aborted, "transaction");
+                findings.push((
+                    "aborted",
+                    format!(
+                        "{aborted}, {} of their records read",
+                        t.aborted_records_read
+                    ),
+                ));
+            }
         }
         if self.retried_batches > 0 {
             findings.push(("retries", self.retried_batches.to_string()));

@@ -52,6 +52,7 @@ fn workload_command(workload: Workload) -> Command {
         Workload::Failover => {
             "Cause a fault under load and measure how long partitions are unavailable"
         }
+        Workload::Transactions(_) => "Measure transactions per second and commit latency",
     };
     let notes = match workload {
         Workload::Failover => format!("{FAILOVER_NOTES}\n{NOTES}"),

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use chronik_bench::{Limit, Options, Workload};
+use chronik_bench::{Limit, Options, TransactionLoad, Workload};
 use chronik_client::Acks;
 use chronik_protocol::Codec;
+use chronik_types::TransactionVersion;
 use clap::{Arg, ArgMatches, value_parser};
 
 use super::super::load_test::{self, duration, flag, option, positive_duration, usage, value};
@@ -13,12 +14,21 @@ use super::super::{Failure, cluster};
 const SIZE_MAX: usize = 32 << 20;
 const RATE_MAX: u64 = 1_000_000_000;
 
+/// The options that `txn` lacks: its producers are idempotent, choose the partitions and send at once.
+const NOT_FOR_TRANSACTIONS: [&str; 5] = ["consumers", "acks", "idempotence", "keys", "linger"];
+
 pub(super) fn of(workload: Workload) -> Vec<Arg> {
     let mut args = load(workload);
     if workload == Workload::Failover {
         args.extend(fault());
     }
+    if let Workload::Transactions(_) = workload {
+        args.extend(transaction());
+    }
     args.extend(producer(workload));
+    if let Workload::Transactions(_) = workload {
+        args.retain(|arg| !NOT_FOR_TRANSACTIONS.contains(&arg.get_id().as_str()));
+    }
     args.extend(load_test::topic_args("16", 10_000));
     args.extend([
         option(
@@ -50,7 +60,7 @@ pub(super) fn of(workload: Workload) -> Vec<Arg> {
 
 fn load(workload: Workload) -> Vec<Arg> {
     let (default_rate, default_duration) = match workload {
-        Workload::Produce | Workload::Mixed => ("max", "10s"),
+        Workload::Produce | Workload::Mixed | Workload::Transactions(_) => ("max", "10s"),
         Workload::Consume => ("max", "5s"),
         Workload::EndToEnd => ("5000", "10s"),
         Workload::Failover => ("1000", "20s"),
@@ -116,10 +126,43 @@ fn fault() -> [Arg; 3] {
     ]
 }
 
+fn transaction() -> [Arg; 4] {
+    [
+        option("transaction-records", "N", "Records in each transaction")
+            .default_value("10")
+            .value_parser(value_parser!(u32).range(1..=1_000_000)),
+        option("transaction-partitions", "N", "Partitions that share the records of each transaction")
+            .default_value("1")
+            .value_parser(value_parser!(u32).range(1..)),
+        option("abort-percent", "PERCENT", "Share of transactions to abort; the read-back must skip their records")
+            .default_value("0")
+            .value_parser(value_parser!(u8).range(0..=99)),
+        option("protocol", "1|2", "Transaction protocol; 2 is that of KIP-890 [default: the cluster's transaction.version]")
+            .value_parser(value_parser!(i16).range(1..=2)),
+    ]
+}
+
+fn transaction_load(args: &ArgMatches) -> TransactionLoad {
+    TransactionLoad {
+        records: value(args, "transaction-records"),
+        partitions: value(args, "transaction-partitions"),
+        abort_percent: value(args, "abort-percent"),
+        protocol: args
+            .get_one("protocol")
+            .copied()
+            .map(TransactionVersion::from_level),
+    }
+}
+
+/// The value of an option that is not given, or that the workload lacks, is `None`.
+fn optional<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Option<T> {
+    args.try_get_one(name).ok().flatten().cloned()
+}
+
 fn producer(workload: Workload) -> [Arg; 10] {
     let (linger, request_timeout) = match workload {
         Workload::Produce | Workload::Consume | Workload::Mixed => ("5ms", "30s"),
-        Workload::EndToEnd => ("0ms", "30s"),
+        Workload::EndToEnd | Workload::Transactions(_) => ("0ms", "30s"),
         Workload::Failover => ("0ms", "5s"),
     };
     [
@@ -215,23 +258,21 @@ fn size(text: &str) -> Result<usize, String> {
 }
 
 pub(super) fn options(workload: Workload, args: &ArgMatches) -> Result<Options, Failure> {
-    let acks = match value::<String>(args, "acks").as_str() {
-        "0" => Acks::None,
-        "1" => Acks::Leader,
+    let acks = match optional::<String>(args, "acks").as_deref() {
+        Some("0") => Acks::None,
+        Some("1") => Acks::Leader,
         _ => Acks::All,
     };
     let codec: String = value(args, "compression");
-    // `failover` has no such option.
-    let records = args.try_get_one::<u64>("records").ok().flatten();
     let options = Options {
-        workload,
+        workload: match workload {
+            Workload::Transactions(_) => Workload::Transactions(transaction_load(args)),
+            other => other,
+        },
         acks,
-        idempotent: args
-            .get_one("idempotence")
-            .copied()
-            .unwrap_or(acks == Acks::All),
+        idempotent: optional(args, "idempotence").unwrap_or(acks == Acks::All),
         record_size: value(args, "record-size"),
-        keys: value(args, "keys"),
+        keys: optional(args, "keys").unwrap_or(0),
         ignore_keys: false,
         compressibility: value(args, "compressibility"),
         codec: Codec::ALL
@@ -240,15 +281,15 @@ pub(super) fn options(workload: Workload, args: &ArgMatches) -> Result<Options, 
             .unwrap_or_default(),
         batch_size: value(args, "batch-size"),
         request_size: 4 << 20,
-        linger: value(args, "linger"),
+        linger: optional(args, "linger").unwrap_or_default(),
         max_in_flight: value::<u16>(args, "max-in-flight").into(),
         producers: value(args, "producers"),
-        consumers: value(args, "consumers"),
+        consumers: optional(args, "consumers").unwrap_or(1),
         rate: value(args, "rate"),
         burst: 1,
         warmup: value(args, "warmup"),
-        limit: match records {
-            Some(records) => Limit::Records(*records),
+        limit: match optional(args, "records") {
+            Some(records) => Limit::Records(records),
             None => Limit::Duration(value(args, "duration")),
         },
         request_timeout: value(args, "request-timeout"),
