@@ -5,6 +5,7 @@ mod bench;
 mod cluster;
 mod completions;
 mod config;
+mod confirm;
 mod connection;
 mod consume;
 mod format;
@@ -23,6 +24,7 @@ mod start;
 mod time;
 mod tls;
 mod topic;
+mod txn;
 mod user;
 mod verify;
 
@@ -93,6 +95,7 @@ pub(crate) fn command() -> Command {
         .subcommand(produce::command())
         .subcommand(consume::command())
         .subcommand(group::command())
+        .subcommand(txn::command())
         .subcommand(cluster::command())
         .subcommand(user::command())
         .subcommand(acl::command())
@@ -142,6 +145,7 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         Some(("produce", args)) => produce::run(args),
         Some(("consume", args)) => consume::run(args),
         Some(("group", args)) => group::run(args),
+        Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),

@@ -11,7 +11,8 @@ use chronik_client::{
     Client, FetchedRecord, Fetcher, FetcherOptions, IfMissing, PartitionRange, Start, Stop,
 };
 use chronik_io::{Clock, ExitCode};
-use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 
 use super::format::{Field, Format};
@@ -89,6 +90,19 @@ pub(super) fn command() -> Command {
                 .help("Stop after this time, such as 5s; with --count, wait up to this long for new records"),
         )
         .arg(flag("follow", "Keep waiting for new records at the end of the topic"))
+        .arg(
+            Arg::new("isolation-level")
+                .long("isolation-level")
+                .value_name("LEVEL")
+                .value_parser(PossibleValuesParser::new(["read_uncommitted", "read_committed"]).map(
+                    |level| match level.as_str() {
+                        "read_committed" => IsolationLevel::ReadCommitted,
+                        _ => IsolationLevel::ReadUncommitted,
+                    },
+                ))
+                .default_value("read_uncommitted")
+                .help("read_committed skips aborted transactions, and a partition ends at its first open transaction"),
+        )
         .arg(
             flag("json", "Print each record as one line of JSON")
                 .conflicts_with_all(["format", "fields"]),
@@ -280,7 +294,11 @@ async fn read(args: &ArgMatches, plan: &Plan, style: &Style, printed: &mut u64) 
         .copied()
         .collect();
     let ranges = ranges(&client, topic, &chosen, plan).await?;
-    let mut fetcher = Fetcher::open(client, &ranges, FetcherOptions::default())
+    let options = FetcherOptions {
+        isolation: *args.get_one("isolation-level").expect("clap has a default"),
+        ..FetcherOptions::default()
+    };
+    let mut fetcher = Fetcher::open(client, &ranges, options)
         .await
         .map_err(explain)?;
     let mut out = Output::new();

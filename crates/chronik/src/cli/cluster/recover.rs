@@ -3,7 +3,6 @@
 //! It talks to one node and asks for no metadata, because that node may never have become ready.
 //! Absent: any check of its own; the broker refuses what is unsafe.
 
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use chronik_client::{Connection, ConnectionOptions};
@@ -13,8 +12,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::super::connection::Target;
-use super::super::output::{Output, note, table};
-use super::super::{Failure, Outcome};
+use super::super::output::{Output, table};
+use super::super::{Failure, Outcome, confirm};
 use super::{address, explain};
 
 /// How long the recovered quorum may take to elect a controller.
@@ -28,7 +27,7 @@ pub(super) fn command() -> Command {
     Command::new("recover")
         .about("Recover the metadata quorum on a survivor, after a majority of the voters is lost for good")
         .arg(flag("dry-run").help("Show what would be lost, and change nothing"))
-        .arg(flag("yes").help("Do not ask for confirmation"))
+        .arg(confirm::yes_flag())
         .arg(flag("json").help("Print one line of JSON instead of text"))
         .args(address::options())
 }
@@ -78,17 +77,7 @@ async fn connect(target: &Target) -> Result<Connection, Failure> {
 /// Shows the plan and returns if the operator accepts it.
 async fn confirm(survivor: &Connection) -> Outcome {
     let plan = request(survivor, true).await?;
-    note(&to_text(&plan));
-    if !io::stdin().is_terminal() {
-        let text =
-            "nothing was changed: standard input is not a terminal, so pass --yes to confirm";
-        return Err(Failure::new(ExitCode::Usage, text));
-    }
-    note("This cannot be undone. Type \"yes\" to recover:");
-    let mut answer = String::new();
-    if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
-        return Err(Failure::new(ExitCode::Failure, "nothing was changed"));
-    }
+    confirm::confirm(&to_text(&plan), "recover")?;
     if request(survivor, true).await?.lost_voters != plan.lost_voters {
         let text = "nothing was changed: other voters respond by now, so run the command again";
         return Err(Failure::new(ExitCode::Failure, text));

@@ -56,6 +56,18 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     let (kind, operation) = match code {
         ErrorCode::TopicAuthorizationFailed => ("topic", topic_operation(api)),
         ErrorCode::GroupAuthorizationFailed => ("group", group_operation(api)),
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            let operation = match api {
+                ApiKey::FindCoordinator | ApiKey::DescribeTransactions => "describe",
+                _ => "write",
+            };
+            let resource = format!("transactional id {subject}");
+            return Some(missing(
+                operation,
+                &resource,
+                &format!("--transactional-id {subject}"),
+            ));
+        }
         // The right to write to any topic includes the right to get a producer id.
         ErrorCode::ClusterAuthorizationFailed if api == ApiKey::InitProducerId => {
             return Some(missing("write", "any topic", "--topic TOPIC"));

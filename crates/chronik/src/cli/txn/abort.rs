@@ -1,0 +1,164 @@
+//! `chronik txn abort`: through the coordinator by transactional id, or a hanging transaction by its offset.
+//!
+//! A marker is written only for a hanging transaction. One that a coordinator manages could still commit
+//! in its other partitions, and would be torn. Both forms check again after the confirmation.
+
+use chronik_client::{Client, DescribedTransaction, OpenTransaction, OpenTransactions};
+use chronik_types::{Offset, PartitionId};
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
+use serde_json::json;
+
+use super::super::cluster::{self, explain};
+use super::super::confirm::{confirm, yes_flag};
+use super::super::load_test::{failure, option, value};
+use super::super::output::{self, printable};
+use super::super::{Failure, Outcome};
+use super::{existing, hanging, summary};
+
+pub(super) fn command() -> Command {
+    Command::new("abort")
+        .about("Abort an open transaction and fence its producer, or abort a hanging transaction")
+        .after_help(
+            "Examples:\n  \
+             chronik txn abort payments-1                                       through the coordinator, in all its partitions\n  \
+             chronik txn abort --topic orders --partition 3 --start-offset 1200   a hanging transaction of `chronik txn find-hanging`\n\
+             The second form refuses a transaction that a coordinator still manages.",
+        )
+        .args([
+            Arg::new("ID").help("Transactional id whose open transaction to abort"),
+            option("topic", "TOPIC", "Topic of the hanging transaction")
+                .requires_all(["partition", "start-offset"]),
+            option("partition", "N", "Partition of the hanging transaction")
+                .value_parser(value_parser!(i32).range(0..))
+                .conflicts_with("ID"),
+            option("start-offset", "N", "First offset of the hanging transaction")
+                .value_parser(value_parser!(i64).range(0..))
+                .conflicts_with("ID"),
+            yes_flag(),
+        ])
+        .group(ArgGroup::new("transaction").args(["ID", "topic"]).required(true))
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let client = cluster::connect(args).await?;
+    match args.get_one::<String>("ID") {
+        Some(id) => through_coordinator(args, &client, id).await,
+        None => with_marker(args, &client).await,
+    }
+}
+
+async fn through_coordinator(args: &ArgMatches, client: &Client, id: &str) -> Outcome {
+    let open = ongoing(client, id).await?;
+    if !args.get_flag("yes") {
+        let plan = format!(
+            "{}\npartitions: {}\nThe transaction is aborted and its producer is fenced: the application must create a new producer.",
+            summary(&open),
+            open.partitions.len()
+        );
+        confirm(&plan, "abort")?;
+        let now = ongoing(client, id).await?;
+        if (now.producer, now.started) != (open.producer, open.started) {
+            return Err(failure(
+                "nothing was changed: that transaction has ended, and the producer has started another",
+            ));
+        }
+    }
+    let fenced = client.fence_producer(id).await.map_err(explain)?;
+    let as_json = json!({
+        "transactional_id": id,
+        "producer_id": fenced.id.get(),
+        "producer_epoch": fenced.epoch.get(),
+    });
+    let text = format!(
+        "fenced the producer of {}; what it had not committed is aborted",
+        printable(id)
+    );
+    output::result(args, &as_json, &text)
+}
+
+async fn ongoing(client: &Client, id: &str) -> Result<DescribedTransaction, Failure> {
+    let described = existing(client, id).await?;
+    let reason = match described.state.as_str() {
+        "Ongoing" => return Ok(described),
+        "PrepareCommit" => "has a committed transaction, which waits only for its markers",
+        "PrepareAbort" | "PrepareEpochFence" => {
+            "has an aborted transaction, which waits only for its markers"
+        }
+        _ => "has no open transaction",
+    };
+    let (id, state) = (printable(id), &described.state);
+    Err(failure(format!(
+        "nothing was changed: {id} {reason} (state {state})"
+    )))
+}
+
+/// Where a transaction starts.
+struct Position {
+    topic: String,
+    partition: PartitionId,
+    offset: Offset,
+}
+
+async fn with_marker(args: &ArgMatches, client: &Client) -> Outcome {
+    let at = Position {
+        topic: value(args, "topic"),
+        partition: PartitionId::new(value(args, "partition")),
+        offset: Offset::new(value(args, "start-offset")),
+    };
+    let find = async || {
+        let found = hanging::search(client, Some(&at.topic)).await?;
+        hanging_at(&found, &at).map_err(|reason| failure(format!("nothing was changed: {reason}")))
+    };
+    let mut open = find().await?;
+    if !args.get_flag("yes") {
+        let plan = format!(
+            "{}\nAn abort marker is written: read_committed consumers will never get this transaction's records.",
+            hanging::to_table(&[&open])
+        );
+        confirm(&plan, "abort")?;
+        open = find().await?;
+    }
+    let producer = open.producer;
+    let written = client.write_abort_marker(
+        &at.topic,
+        at.partition,
+        producer.identity,
+        producer.coordinator_epoch,
+    );
+    written.await.map_err(|error| {
+        let cause = cluster::words(&error);
+        failure(format!(
+            "{cause}; `chronik txn find-hanging` shows whether the transaction is still open"
+        ))
+    })?;
+    let text = format!(
+        "aborted the transaction of producer {} that starts at offset {} of {}-{}",
+        producer.identity.id, at.offset, at.topic, at.partition
+    );
+    output::result(args, &hanging::to_json(&open), &text)
+}
+
+/// The hanging transaction that starts at a position, or why no marker may be written.
+fn hanging_at(found: &OpenTransactions, at: &Position) -> Result<OpenTransaction, String> {
+    let name = format!("{}-{}", at.topic, at.partition);
+    if found.unchecked.contains(&(at.topic.clone(), at.partition)) {
+        let reason = found.unchecked_reason.as_deref().unwrap_or_default();
+        return Err(format!("{name} could not be checked ({reason})"));
+    }
+    let is_there =
+        |open: &&OpenTransaction| open.partition == at.partition && open.start_offset == at.offset;
+    let Some(open) = found.open.iter().find(is_there) else {
+        return Err(format!(
+            "no open transaction starts at offset {} of {name}: `chronik txn find-hanging --all` lists them",
+            at.offset
+        ));
+    };
+    match (open.hanging, &open.transactional_id) {
+        (Some(_), _) => Ok(open.clone()),
+        (None, Some(id)) => Err(format!(
+            "the transaction is not hanging, and could still commit: abort it in all its partitions with `chronik txn abort {}`",
+            printable(id)
+        )),
+        (None, None) => Err("the transaction has only just started".to_owned()),
+    }
+}
