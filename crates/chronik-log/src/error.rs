@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -214,6 +215,22 @@ pub enum AppendError {
         /// The batch's epoch.
         got: ProducerEpoch,
     },
+    /// A transactional batch outside a verified transaction, or another batch during one.
+    InvalidTxnState {
+        /// The producer.
+        producer_id: ProducerId,
+        /// Whether the batch is transactional.
+        is_transactional: bool,
+    },
+    /// A newer transaction coordinator has written a marker for the producer.
+    CoordinatorFenced {
+        /// The producer.
+        producer_id: ProducerId,
+        /// The newest coordinator epoch seen.
+        current: i32,
+        /// The marker's coordinator epoch.
+        got: i32,
+    },
     /// The log has seen a newer leader epoch.
     StaleLeaderEpoch {
         /// The newest.
@@ -265,6 +282,28 @@ impl fmt::Display for AppendError {
                 f,
                 "producer {producer_id} is fenced: its epoch {got} is older than {current}"
             ),
+            Self::InvalidTxnState {
+                producer_id,
+                is_transactional: true,
+            } => write!(
+                f,
+                "producer {producer_id} has no ongoing transaction with this partition"
+            ),
+            Self::InvalidTxnState {
+                producer_id,
+                is_transactional: false,
+            } => write!(
+                f,
+                "producer {producer_id} has an open transaction, but the batch is not transactional"
+            ),
+            Self::CoordinatorFenced {
+                producer_id,
+                current,
+                got,
+            } => write!(
+                f,
+                "the coordinator of producer {producer_id} is fenced: its epoch {got} is older than {current}"
+            ),
             Self::StaleLeaderEpoch { latest } => {
                 write!(f, "stale leader epoch: the log has leader epoch {latest}")
             }
@@ -296,6 +335,13 @@ pub enum ReadError {
         /// Where it ends, exclusive.
         log_end: Offset,
     },
+    /// Corrupt batches may have held the markers of transactions in the range.
+    UnknownOutcomes {
+        /// The partition's directory.
+        path: PathBuf,
+        /// The affected offsets.
+        offsets: Range<Offset>,
+    },
     /// What the file holds is not what was appended.
     Corrupt {
         /// The file.
@@ -323,6 +369,13 @@ impl fmt::Display for ReadError {
                 log_start,
                 log_end,
             } => write!(f, "offset {asked} is out of range {log_start}..{log_end}"),
+            Self::UnknownOutcomes { path, offsets } => write!(
+                f,
+                "{}: the outcome of transactions at offsets {}..{} is unknown until corrupt batches are repaired",
+                path.display(),
+                offsets.start,
+                offsets.end
+            ),
             Self::Corrupt { path, position } => {
                 write!(
                     f,

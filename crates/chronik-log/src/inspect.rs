@@ -1,7 +1,7 @@
 //! Looking at the files of a stopped node: what `chronik log dump` prints and `chronik log check`
 //! verifies. Reads only.
 //!
-//! A path is a file (`.log`, `.index`, `.timeindex`, `.snapshot`, `.journal`,
+//! A path is a file (`.log`, `.index`, `.timeindex`, `.txnindex`, `.snapshot`, `.journal`,
 //! `leader-epoch-checkpoint`, `cleaner-offset`) or a directory, of which every such file is read. The first bad
 //! byte of each file is named. Absent: the metadata log, which has its own crate.
 
@@ -21,6 +21,7 @@ use crate::journal::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, frame_
 use crate::journal::record::{RECORD_HEADER_BYTES, Record, RecordHeader};
 use crate::log::decode_cleaned;
 use crate::producers;
+use crate::transactions::{self, AbortedTransaction, ControlRecord};
 
 /// The first byte of a file that is not what it should be.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -93,6 +94,7 @@ fn inspect_file(
         "log"
             | "index"
             | "timeindex"
+            | "txnindex"
             | "snapshot"
             | "journal"
             | "leader-epoch-checkpoint"
@@ -110,6 +112,7 @@ fn inspect_file(
         "log" => reader.log(line)?,
         "index" => reader.offset_index(base, line)?,
         "timeindex" => reader.time_index(base, line)?,
+        "txnindex" => reader.transaction_index(line)?,
         "snapshot" => reader.snapshot(line)?,
         "journal" => reader.journal(line)?,
         "cleaner-offset" => reader.cleaner_offset(line)?,
@@ -187,9 +190,10 @@ impl Reader<'_> {
                         .map_or(-1, |sequence| sequence.get())
                 )
             });
+            let transaction = describe_transaction(&header, &batch);
             line(&format!(
                 "  {at}: offsets {}..={} leader epoch {} records {} bytes {} time {}..={} \
-                 attributes {:#06x}{producer}",
+                 attributes {:#06x}{producer}{transaction}",
                 header.base_offset,
                 header.last_offset(),
                 header.leader_epoch,
@@ -247,20 +251,46 @@ impl Reader<'_> {
         Ok(None)
     }
 
+    fn transaction_index(&self, line: &mut dyn FnMut(&str)) -> Result<Found, FileError> {
+        let mut next = Offset::ZERO;
+        for (n, bytes) in self.all()?.chunks(transactions::ENTRY_BYTES).enumerate() {
+            let at = (n * transactions::ENTRY_BYTES) as u64;
+            let entry = AbortedTransaction::decode(bytes);
+            let Some(entry) = entry.filter(|entry| entry.last_offset >= next) else {
+                return Ok(Some((at, "invalid transaction index entry".to_owned())));
+            };
+            next = entry.last_offset.next();
+            line(&format!(
+                "  {at}: producer {} aborted offsets {}..={} last stable offset {}",
+                entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
+            ));
+        }
+        Ok(None)
+    }
+
     fn snapshot(&self, line: &mut dyn FnMut(&str)) -> Result<Found, FileError> {
-        let Ok(known) = producers::decode(&self.all()?) else {
+        let Ok(snapshot) = producers::decode(&self.all()?) else {
             return Ok(Some((
                 0,
                 "invalid producer snapshot, or checksum mismatch".to_owned(),
             )));
         };
-        for producer in known.describe() {
+        for producer in snapshot.producers.describe() {
+            let open = producer.txn_first_offset;
+            let open = open.map(|first| format!(" open transaction from offset {first}"));
             line(&format!(
-                "  producer {} epoch {} last sequence {} last time {}",
+                "  producer {} epoch {} last sequence {} last time {}{}",
                 producer.id,
                 producer.epoch,
                 producer.last_sequence.map_or(-1, |sequence| sequence.get()),
-                producer.last_timestamp.as_millis()
+                producer.last_timestamp.as_millis(),
+                open.unwrap_or_default()
+            ));
+        }
+        for (base, digest) in &snapshot.indexes {
+            line(&format!(
+                "  transaction index of segment {base}: entries {} last offset {} checksum {:08x}",
+                digest.entries, digest.last_offset, digest.crc
             ));
         }
         Ok(None)
@@ -363,6 +393,26 @@ impl Reader<'_> {
             at += FRAME_ALIGN;
         }
         Ok(None)
+    }
+}
+
+/// The part that a batch has in a transaction, as the end of its line.
+fn describe_transaction(header: &Header, batch: &[u8]) -> String {
+    match ControlRecord::of_batch(batch) {
+        Some(ControlRecord {
+            result,
+            coordinator_epoch,
+        }) => {
+            let result = if result.is_commit() {
+                "COMMIT"
+            } else {
+                "ABORT"
+            };
+            format!(" marker {result} coordinator epoch {coordinator_epoch}")
+        }
+        None if header.is_control() => " control".to_owned(),
+        None if header.is_transactional() => " transactional".to_owned(),
+        None => String::new(),
     }
 }
 

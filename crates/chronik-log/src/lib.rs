@@ -4,9 +4,9 @@
 //! durable end moves → listener. [`LogManager`] owns the journal and all logs of a data
 //! directory; [`PartitionLog`] is one partition. [`inspect`] reads a stopped directory.
 //!
-//! Keeps I1 (nothing acknowledged is lost), I7 (each sequence once) and I13 (a torn tail is cut, a
-//! hole is reported). File formats: `docs/format.md`.
-//! Absent: replication and high watermarks, transactions' indexes.
+//! Keeps I1 (nothing acknowledged is lost), I7 (each sequence once), I8 (no aborted or undecided
+//! record for `read_committed`) and I13 (a torn tail is cut, a hole is reported). File formats:
+//! `docs/format.md`. Absent: replication and high watermarks.
 
 mod batch;
 mod codec_pool;
@@ -21,6 +21,7 @@ mod manager;
 mod producers;
 mod shared;
 mod stats;
+mod transactions;
 
 pub use batch::checksum;
 pub use codec_pool::{CodecPool, CodecPoolBusy};
@@ -30,10 +31,11 @@ pub use journal::scan::JournalHole;
 pub use log::{
     AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, Damage, FileRegion,
     Finding, LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained,
-    SegmentInfo, SegmentScrub,
+    SegmentInfo, SegmentScrub, StableView,
 };
 pub use manager::{
     DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,
 };
-pub use producers::ActiveProducer;
+pub use producers::{ActiveProducer, TransactionalWrite, VerificationGuard};
 pub use stats::{LogStats, SYNC_MICROS_BOUNDS};
+pub use transactions::{AbortedTransaction, ControlRecord};

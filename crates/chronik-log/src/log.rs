@@ -12,6 +12,7 @@
 //!   record of each key stays. - `flush`: a sync on request.
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
+//! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
 mod change;
@@ -27,6 +28,7 @@ mod scan;
 mod scrub;
 mod segment;
 mod time;
+mod transactions;
 mod verifier;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -55,6 +57,8 @@ pub use retention::{NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;
+pub use transactions::StableView;
+use transactions::Transactions;
 pub use verifier::Damage;
 
 use crate::config::LogConfig;
@@ -144,6 +148,7 @@ struct State {
     epochs: LeaderEpochs,
     epochs_dirty: bool,
     producers: Producers,
+    transactions: Transactions,
     /// The greatest operation number given out.
     assigned: u64,
     /// A truncation or reset whose record is not durable yet.
@@ -224,6 +229,7 @@ impl PartitionLog {
                 epochs: LeaderEpochs::default(),
                 epochs_dirty: false,
                 producers: Producers::default(),
+                transactions: Transactions::default(),
                 assigned: 0,
                 pending: None,
                 covered: 0,
@@ -391,12 +397,6 @@ impl PartitionLog {
     #[must_use]
     pub fn has_producer(&self, id: ProducerId) -> bool {
         self.lock().producers.contains(id)
-    }
-
-    /// The first offset of the oldest open transaction, if there is one.
-    #[must_use]
-    pub fn first_open_transaction(&self) -> Option<Offset> {
-        self.lock().producers.first_open_transaction()
     }
 
     /// Bytes of all segments.

@@ -58,7 +58,7 @@ pub trait DurableListener: std::fmt::Debug + Send + Sync {
 
 /// Knows up to where a log's records are final.
 pub trait StableOffsets: std::fmt::Debug + Send + Sync {
-    /// The last stable offset (exclusive), or the high watermark where there are no transactions;
+    /// The high watermark (exclusive), from which the log derives its last stable offset;
     /// `None` while this node does not know it. Compaction stays below. Called without locks.
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
 }

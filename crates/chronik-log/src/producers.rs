@@ -1,23 +1,30 @@
-//! Idempotent producers of one log: their epoch and their last five batches.
+//! The producers of one log: their epochs, their last five batches and their open transactions.
 //!
 //! Keeps I7: a sequence is stored once and in order. An exact repetition of one of the last five
 //! batches is answered with its first offsets; anything else must follow the last batch. A
 //! producer without state may start at any sequence, as in Kafka: its state may have expired, or
 //! its topic may have been created again.
-//! Absent: verification and fencing by the transaction coordinator.
+//!
+//! - `verification`: the rules for transactional batches and markers. - `unstable`: the last stable
+//!   offset. - `snapshot`: the file format.
 
 mod snapshot;
+mod unstable;
+mod verification;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TransactionResult};
 use chronik_variants::BrokenVariant;
 
 use crate::batch::Header;
 use crate::error::AppendError;
 use crate::log::LastBatches;
+use crate::transactions::{AbortedTransaction, ControlRecord};
 
-pub(crate) use snapshot::{decode, encode, file_name};
+pub(crate) use snapshot::{Snapshot, decode, encode, file_name};
+use unstable::{Ended, UnstableTransactions};
+pub use verification::{TransactionalWrite, VerificationGuard};
 
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
@@ -43,6 +50,10 @@ pub(crate) struct Producer {
     pub(crate) seen: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) txn_first_offset: Option<Offset>,
+    /// The number of its last marker; see [`Producers::markers`].
+    last_marker: u64,
+    /// Its verification guards from before the marker with this number are invalid.
+    guards_from: u64,
 }
 
 /// One producer as DescribeProducers shows it.
@@ -75,57 +86,67 @@ pub(crate) enum Relation {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Producers {
     by_id: BTreeMap<ProducerId, Producer>,
+    /// Its open transactions are exactly those of `by_id`.
+    unstable: UnstableTransactions,
+    /// Numbers the markers in memory, for verification guards.
+    markers: u64,
+    /// The number of the last marker whose producer's state is gone.
+    last_forgotten_marker: u64,
 }
 
 impl Producers {
     /// Decides whether a client's batch may be appended.
-    pub(crate) fn check(&self, header: &Header) -> Result<Relation, AppendError> {
-        let Some(batch) = header.producer else {
-            return Ok(Relation::Next);
+    pub(crate) fn check(
+        &self,
+        header: &Header,
+        guard: Option<VerificationGuard>,
+    ) -> Result<Relation, AppendError> {
+        let batch = match header.producer {
+            _ if header.is_control() => return Err(AppendError::Malformed),
+            None if header.is_transactional() => return Err(AppendError::Malformed),
+            None => return Ok(Relation::Next),
+            Some(batch) => batch,
         };
+        let known = self.check_epoch(batch.id, batch.epoch)?;
         let is_checked = !BrokenVariant::NoDuplicateCheck.is_active();
-        let Some(first) = batch.first_sequence.filter(|_| is_checked) else {
+        let Some((known, first)) = known.zip(batch.first_sequence).filter(|_| is_checked) else {
+            self.check_transaction(header, batch, guard)?;
             return Ok(Relation::Next);
         };
-        let out_of_order = |expected| {
-            Err(AppendError::OutOfOrderSequence {
+        let last = first.plus(header.last_offset_delta);
+        let mut batches = known.batches.iter().filter(|_| batch.epoch == known.epoch);
+        let is_same =
+            |mark: &&BatchMark| (mark.first_sequence, mark.last_sequence) == (first, last);
+        if let Some(mark) = batches.clone().find(is_same) {
+            return Ok(Relation::Duplicate(*mark));
+        }
+        self.check_transaction(header, batch, guard)?;
+        // The first batch of an epoch starts at 0, also if a marker has opened the epoch.
+        let previous = batches.next_back();
+        let expected = previous.map_or_else(|| Sequence::new(0), |mark| mark.last_sequence.plus(1));
+        if first != expected {
+            return Err(AppendError::OutOfOrderSequence {
                 producer_id: batch.id,
                 expected,
                 got: first,
-            })
-        };
-        let zero = Sequence::new(0);
-        let Some(known) = self.by_id.get(&batch.id) else {
-            return Ok(Relation::Next);
-        };
-        if batch.epoch < known.epoch {
-            return Err(AppendError::InvalidProducerEpoch {
-                producer_id: batch.id,
-                current: known.epoch,
-                got: batch.epoch,
             });
         }
-        if batch.epoch > known.epoch {
-            return if first == zero {
-                Ok(Relation::Next)
-            } else {
-                out_of_order(zero)
-            };
-        }
-        let last = first.plus(header.last_offset_delta);
-        if let Some(mark) = known
-            .batches
-            .iter()
-            .find(|mark| mark.first_sequence == first && mark.last_sequence == last)
-        {
-            return Ok(Relation::Duplicate(*mark));
-        }
-        match known.batches.back() {
-            // A marker opened this epoch: its first batch starts at 0.
-            None if first == zero => Ok(Relation::Next),
-            None => out_of_order(zero),
-            Some(mark) if mark.last_sequence.plus(1) == first => Ok(Relation::Next),
-            Some(mark) => out_of_order(mark.last_sequence.plus(1)),
+        Ok(Relation::Next)
+    }
+
+    /// The state of a producer, unless it has written with a newer epoch.
+    fn check_epoch(
+        &self,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Result<Option<&Producer>, AppendError> {
+        match self.by_id.get(&producer_id) {
+            Some(known) if epoch < known.epoch => Err(AppendError::InvalidProducerEpoch {
+                producer_id,
+                current: known.epoch,
+                got: epoch,
+            }),
+            known => Ok(known),
         }
     }
 
@@ -133,11 +154,15 @@ impl Producers {
         self.by_id.contains_key(&id)
     }
 
-    /// Notes a batch appended at `now`; `marker` is what a control batch carries.
-    pub(crate) fn note(&mut self, header: &Header, marker: Option<Marker>, now: i64) {
-        let Some(batch) = header.producer else {
-            return;
-        };
+    /// Notes a batch appended at `now`, and returns the transaction that it aborts. A follower's
+    /// batches are not checked first.
+    pub(crate) fn note(
+        &mut self,
+        header: &Header,
+        control: Option<ControlRecord>,
+        now: i64,
+    ) -> Option<AbortedTransaction> {
+        let batch = header.producer?;
         let known = self.by_id.entry(batch.id).or_insert_with(|| Producer {
             epoch: batch.epoch,
             batches: VecDeque::new(),
@@ -145,6 +170,8 @@ impl Producers {
             seen: now,
             coordinator_epoch: -1,
             txn_first_offset: None,
+            last_marker: 0,
+            guards_from: 0,
         });
         if known.epoch != batch.epoch {
             known.epoch = batch.epoch;
@@ -153,11 +180,23 @@ impl Producers {
         known.last_timestamp = header.max_timestamp;
         known.seen = now;
         if header.is_control() {
-            known.txn_first_offset = None;
-            if let Some(marker) = marker {
-                known.coordinator_epoch = marker.coordinator_epoch;
+            self.markers += 1;
+            (known.last_marker, known.guards_from) = (self.markers, self.markers);
+            if let Some(control) = control.filter(|control| control.coordinator_epoch >= 0) {
+                known.coordinator_epoch = control.coordinator_epoch;
             }
-            return;
+            let ended = Ended {
+                first_offset: known.txn_first_offset.take()?,
+                marker_offset: header.last_offset(),
+            };
+            self.unstable.end(batch.id, ended);
+            let oldest_open = self.first_open_transaction();
+            return (control?.result == TransactionResult::Abort).then(|| AbortedTransaction {
+                producer_id: batch.id,
+                first_offset: ended.first_offset,
+                last_offset: ended.marker_offset,
+                last_stable_offset: oldest_open.unwrap_or_else(|| header.next_offset()),
+            });
         }
         if let Some(first_sequence) = batch.first_sequence {
             if known.batches.len() == BATCHES_MAX {
@@ -173,7 +212,9 @@ impl Producers {
         }
         if header.is_transactional() && known.txn_first_offset.is_none() {
             known.txn_first_offset = Some(header.base_offset);
+            self.unstable.begin(batch.id, header.base_offset);
         }
+        None
     }
 
     /// A stop says nothing about producers: none is silent before `now`.
@@ -185,16 +226,66 @@ impl Producers {
 
     /// Forgets producers that have been silent since `oldest` and have no open transaction.
     pub(crate) fn expire(&mut self, oldest: i64) {
-        self.by_id
-            .retain(|_, known| known.txn_first_offset.is_some() || known.seen >= oldest);
+        self.by_id.retain(|_, known| {
+            let stays = known.txn_first_offset.is_some() || known.seen >= oldest;
+            if !stays {
+                self.last_forgotten_marker = self.last_forgotten_marker.max(known.last_marker);
+            }
+            stays
+        });
+    }
+
+    /// Takes the state of another history of the log, which invalidates every verification guard.
+    pub(crate) fn replace(&mut self, other: Self) {
+        let markers = self.markers.max(other.markers) + 1;
+        *self = Self {
+            markers,
+            last_forgotten_marker: markers,
+            ..other
+        };
+    }
+
+    /// Takes the open transactions from a replay of the whole log. The rest stays where it may be
+    /// newer, because retention and compaction have removed batches.
+    pub(crate) fn adopt_transactions(&mut self, replayed: Self) {
+        for known in self.by_id.values_mut() {
+            known.txn_first_offset = None;
+        }
+        for (id, mut found) in replayed.by_id {
+            match self.by_id.get_mut(&id) {
+                Some(known) if known.epoch >= found.epoch => {
+                    known.txn_first_offset = found.txn_first_offset;
+                }
+                None if found.txn_first_offset.is_none() => {}
+                known => {
+                    let numbers = known.map(|known| (known.last_marker, known.guards_from));
+                    (found.last_marker, found.guards_from) = numbers.unwrap_or_default();
+                    self.by_id.insert(id, found);
+                }
+            }
+        }
+        self.unstable = replayed.unstable;
     }
 
     /// The first offset of the oldest open transaction.
     pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        self.by_id
-            .values()
-            .filter_map(|known| known.txn_first_offset)
-            .min()
+        self.unstable.open().next().map(|(first, _)| first)
+    }
+
+    /// Whether a transaction is open whose producer has been silent since `time`.
+    pub(crate) fn has_transaction_idle_since(&self, time: i64) -> bool {
+        let mut open = self.unstable.open();
+        open.any(|(_, id)| self.by_id.get(&id).is_some_and(|known| known.seen < time))
+    }
+
+    /// Exclusive: every transaction below it has a marker below the high watermark.
+    pub(crate) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        self.unstable.last_stable_offset(high_watermark)
+    }
+
+    /// Forgets the transactions whose markers are below the high watermark.
+    pub(crate) fn release(&mut self, high_watermark: Offset) {
+        self.unstable.release(high_watermark);
     }
 
     /// The last batch of each producer, which compaction keeps.
@@ -220,49 +311,6 @@ impl Producers {
             })
             .collect()
     }
-}
-
-/// What the log keeps of a transaction marker.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Marker {
-    pub(crate) coordinator_epoch: i32,
-}
-
-impl Marker {
-    /// Reads the single record of a control batch, from the end of the batch's header on: a
-    /// varint-framed record whose value is `version i16, coordinator epoch i32`.
-    pub(crate) fn parse(header: &Header, records: &[u8]) -> Option<Self> {
-        if !header.is_control() {
-            return None;
-        }
-        let mut at = 0;
-        let _length = varint(records, &mut at)?;
-        at += 1;
-        let _timestamp_delta = varint(records, &mut at)?;
-        let _offset_delta = varint(records, &mut at)?;
-        let key = usize::try_from(varint(records, &mut at)?).ok()?;
-        at = at.checked_add(key)?;
-        let value = usize::try_from(varint(records, &mut at)?).ok()?;
-        let value = records.get(at..at.checked_add(value)?)?;
-        let epoch = value.get(2..6)?.try_into().ok()?;
-        Some(Self {
-            coordinator_epoch: i32::from_be_bytes(epoch),
-        })
-    }
-}
-
-/// A zigzag varint of at most ten bytes.
-pub(crate) fn varint(bytes: &[u8], at: &mut usize) -> Option<i64> {
-    let mut value: u64 = 0;
-    for shift in (0..70).step_by(7) {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        value |= u64::from(byte & 0x7f).checked_shl(shift)?;
-        if byte & 0x80 == 0 {
-            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -291,7 +339,7 @@ mod tests {
     }
 
     fn append(producers: &mut Producers, header: &Header) -> Relation {
-        let relation = producers.check(header).unwrap();
+        let relation = producers.check(header, None).unwrap();
         if relation == Relation::Next {
             producers.note(header, None, 0);
         }
@@ -312,7 +360,7 @@ mod tests {
         };
         assert_eq!(mark.base_offset, Offset::new(10));
         assert!(matches!(
-            producers.check(&header(0, 0, 10, 99)),
+            producers.check(&header(0, 0, 10, 99), None),
             Err(AppendError::OutOfOrderSequence { .. })
         ));
     }
@@ -330,15 +378,15 @@ mod tests {
         let mut producers = Producers::default();
         append(&mut producers, &header(2, 0, 3, 0));
         assert!(matches!(
-            producers.check(&header(2, 4, 1, 3)),
+            producers.check(&header(2, 4, 1, 3), None),
             Err(AppendError::OutOfOrderSequence { .. })
         ));
         assert!(matches!(
-            producers.check(&header(1, 3, 1, 3)),
+            producers.check(&header(1, 3, 1, 3), None),
             Err(AppendError::InvalidProducerEpoch { .. })
         ));
-        assert!(producers.check(&header(3, 3, 1, 3)).is_err());
-        assert!(producers.check(&header(3, 0, 1, 3)).is_ok());
+        assert!(producers.check(&header(3, 3, 1, 3), None).is_err());
+        assert!(producers.check(&header(3, 0, 1, 3), None).is_ok());
     }
 
     #[test]

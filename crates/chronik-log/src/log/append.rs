@@ -15,7 +15,8 @@ use crate::config::TimestampType;
 use crate::error::{AppendError, FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::Record;
-use crate::producers::{Marker, Relation};
+use crate::producers::{Producers, Relation, VerificationGuard};
+use crate::transactions::ControlRecord;
 
 /// Bytes of log between two marks of what is recent.
 const RECENT_STEP: u64 = 256 << 10;
@@ -79,6 +80,25 @@ impl PartitionLog {
     /// durable when the durable end has passed its last offset; with `quorum-memory` that is at
     /// once, and the listener is not told. After an error nothing of the batch is in the log.
     pub fn append(self: &Arc<Self>, append: AppendAsLeader) -> Result<Appended, AppendError> {
+        self.append_verified(append, None)
+    }
+
+    /// [`Self::append`] for a batch that may open a transaction; see [`Self::begin_verification`].
+    pub fn append_verified(
+        self: &Arc<Self>,
+        append: AppendAsLeader,
+        guard: Option<VerificationGuard>,
+    ) -> Result<Appended, AppendError> {
+        let check = |producers: &Producers, header: &Header| producers.check(header, guard);
+        self.append_checked(&mut self.lock(), append, check)
+    }
+
+    pub(super) fn append_checked(
+        self: &Arc<Self>,
+        state: &mut State,
+        append: AppendAsLeader,
+        check: impl FnOnce(&Producers, &Header) -> Result<Relation, AppendError>,
+    ) -> Result<Appended, AppendError> {
         let AppendAsLeader {
             now,
             leader_epoch,
@@ -87,8 +107,7 @@ impl PartitionLog {
         let header = Header::parse(&batch)
             .filter(|header| header.size == batch.len())
             .ok_or(AppendError::Malformed)?;
-        let mut state = self.lock();
-        self.check_open(&state)?;
+        self.check_open(state)?;
         if let Some(latest) = state
             .epochs
             .latest()
@@ -97,7 +116,8 @@ impl PartitionLog {
             return Err(AppendError::StaleLeaderEpoch { latest });
         }
         let max = state.config.segment_bytes;
-        if batch.len() as u64 > max {
+        // A marker that is refused for good would leave its transaction open.
+        if batch.len() as u64 > max && !header.is_control() {
             return Err(AppendError::LargerThanSegment {
                 bytes: batch.len() as u64,
                 max,
@@ -105,7 +125,7 @@ impl PartitionLog {
         }
         let log_start = state.log_start;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
-        if let Relation::Duplicate(mark) = state.producers.check(&header)? {
+        if let Relation::Duplicate(mark) = check(&state.producers, &header)? {
             return Ok(Appended {
                 base_offset: mark.base_offset,
                 last_offset: mark.last_offset,
@@ -121,7 +141,7 @@ impl PartitionLog {
             leader_epoch,
             stamp: stamped.then(|| now.as_millis()),
         };
-        self.append_placed(&mut state, Batches::placed(&batch, place), now)?;
+        self.append_placed(state, Batches::placed(&batch, place), now)?;
         Ok(Appended {
             base_offset,
             last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
@@ -263,8 +283,10 @@ impl PartitionLog {
                 // The batches are whole; only an index entry is missing, and it is derived.
                 tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write an index entry");
             }
-            let marker = Marker::parse(&header, records);
-            state.producers.note(&header, marker, now.as_millis());
+            let control = ControlRecord::parse(&header, records);
+            if let Some(aborted) = state.producers.note(&header, control, now.as_millis()) {
+                self.index_aborted(state, aborted);
+            }
             if state.epochs.assign(header.leader_epoch, header.base_offset) {
                 state.epochs_dirty = true;
             }

@@ -16,6 +16,7 @@ use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
+use crate::producers::Producers;
 
 impl PartitionLog {
     /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
@@ -339,7 +340,8 @@ impl PartitionLog {
         };
         state.epochs.clear();
         state.epochs_dirty = true;
-        state.producers = crate::producers::Producers::default();
+        state.producers.replace(Producers::default());
+        state.forget_aborted();
         state.snapshot_at = None;
         state.synced_snapshot = None;
         state.recent.clear();
@@ -362,6 +364,9 @@ impl PartitionLog {
                 break;
             }
             if let Some(segment) = state.segments.pop_front() {
+                if segment.aborted.is_some() {
+                    state.transactions.invalidate_views();
+                }
                 self.delete_segment_later(segment)?;
                 state.names_dirty = true;
                 state.generation += 1;
@@ -376,6 +381,7 @@ impl PartitionLog {
             segment.close_if_clean(&self.shared);
         }
         state.generation += 1;
+        state.forget_aborted();
         if !state.dir_is_own {
             // Nothing of this log is on disk; a directory of its name is somebody else's.
             self.shared.has_no_directory(&self.dir_name);

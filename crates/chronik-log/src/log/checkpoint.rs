@@ -200,6 +200,7 @@ impl PartitionLog {
                 let indexes = [
                     segment.offsets.dirty_file(disk)?,
                     segment.times.dirty_file(disk)?,
+                    (segment.aborted.as_ref()).map_or(Ok(None), |index| index.dirty_file(disk))?,
                 ];
                 files.extend(
                     indexes
@@ -217,6 +218,9 @@ impl PartitionLog {
             if with_indexes || !is_active || (with_active && cut) {
                 segment.offsets.set_clean();
                 segment.times.set_clean();
+                if let Some(aborted) = &mut segment.aborted {
+                    aborted.set_clean();
+                }
             }
         }
         if with_indexes && !is_partial {
@@ -363,7 +367,8 @@ impl PartitionLog {
         state
             .producers
             .expire(oldest.saturating_sub(expiration.unwrap_or(i64::MAX)));
-        let bytes = producers::encode(&state.producers);
+        let indexes = self.flush_transaction_indexes(state)?;
+        let bytes = producers::encode(&state.producers, &indexes, state.unverified().is_some());
         let written = self.write_whole(&producers::file_name(end), bytes)?;
         // The newest that is synced stays: should a crash tear those after it, it is used.
         // Recovery keeps none beyond the point that it finds in the journal.

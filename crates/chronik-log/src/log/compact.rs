@@ -28,7 +28,7 @@ use chronik_io::task::blocking;
 use chronik_io::{ExitCode, fs::read_up_to};
 use chronik_types::{Offset, Timestamp};
 
-use build::{Build, FindAborted, Step};
+use build::{Build, Step};
 pub(crate) use filter::LastBatches;
 use filter::{Counted, Filter};
 use offset_map::OffsetMap;
@@ -36,13 +36,14 @@ use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
 use rewrite::Rewrite;
 pub(crate) use source::CleanError;
 use source::{Source, Walk};
+use swap::AbortedRecords;
 pub(crate) use swap::finish_swaps;
-use transactions::{Aborted, Observed};
+use transactions::{ABORTED_MAX, Aborted, Observed};
 
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionLog, State};
 use crate::batch::checksum;
-use crate::error::FileError;
+use crate::error::{FileError, ReadError};
 use crate::index::open_if_there;
 use crate::manager::Pace;
 
@@ -80,8 +81,7 @@ impl Compaction {
 pub struct CompactionProgress {
     /// Bytes that it has read.
     pub read_bytes: u64,
-    /// Bytes that it will have read at its end. Less than was thought if not all keys find room at
-    /// once, more if transactions have to be looked for.
+    /// Bytes that it will have read at its end. It drops if not all keys fit into the map at once.
     pub total_bytes: u64,
 }
 
@@ -165,7 +165,7 @@ impl PartitionLog {
         state.config.cleanup_compact && !matches!(state.gate, Gate::Deleted | Gate::Offline)
     }
 
-    /// Whether it should be compacted; `stable` is the last stable offset (exclusive).
+    /// Whether it should be compacted; `stable` is the high watermark (exclusive).
     pub(crate) fn cleanability(&self, stable: Offset) -> Cleanability {
         let state = self.lock();
         let gone = matches!(state.gate, Gate::Deleted | Gate::Offline);
@@ -249,7 +249,8 @@ impl PartitionLog {
         if state.gate != Gate::Open || !may {
             return None;
         }
-        let limits = state.limits(stable, now);
+        let end = state.end_of_aborted_max();
+        let limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
         let segments = state.facts();
         let dirty = measure(&segments, &limits, false);
         if dirty.dirty_bytes == 0 {
@@ -326,7 +327,7 @@ impl PartitionLog {
     }
 
     /// The last offset of every key in the dirty part.
-    async fn build(&self, plan: &Plan, pace: &mut Pace) -> Result<Build, CleanError> {
+    async fn build(self: &Arc<Self>, plan: &Plan, pace: &mut Pace) -> Result<Build, CleanError> {
         let (disk, rng) = (&self.shared.env.disk, &self.shared.env.rng);
         let in_range = |facts: &Facts| facts.next > plan.dirty.first && facts.base < plan.dirty.end;
         let closed = plan.segments.iter().zip(&plan.sources);
@@ -334,57 +335,41 @@ impl PartitionLog {
             .filter(|(facts, _)| in_range(facts))
             .map(|(_, source)| source.clone())
             .collect();
-        let (mut aborted, mut knows_aborted) = (Aborted::default(), false);
         // The dirty part for its keys, then everything to rewrite it.
-        let to_read = plan.dirty.dirty_bytes * 2 + plan.dirty.clean_bytes;
-        loop {
-            self.has_to_read(to_read);
-            let secret = [rng.next_u64(), rng.next_u64()];
-            let mut build = Build {
-                walk: Walk::new(disk, sources.clone()),
-                codecs: self.shared.codecs.clone(),
-                map: OffsetMap::new(self.shared.upkeep().cleaner_dedupe_bytes, secret),
-                aborted,
-                knows_aborted,
-                first: plan.dirty.first,
-                upto: plan.dirty.first,
-                end: plan.dirty.end,
-            };
-            loop {
-                let (back, step) = blocking(move || {
-                    let step = build.step();
-                    (build, step)
-                })
-                .await;
-                build = back;
-                match step? {
-                    Step::More(bytes) => self.spend(pace, bytes, 0).await?,
-                    Step::Done => return Ok(build),
-                    Step::AskAborted => break,
-                }
-            }
-            self.has_to_read(plan.sources.iter().map(|source| source.size).sum::<u64>() + to_read);
-            aborted = self.find_aborted(plan, pace).await?;
-            knows_aborted = true;
-        }
-    }
-
-    async fn find_aborted(&self, plan: &Plan, pace: &mut Pace) -> Result<Aborted, CleanError> {
-        let mut find = FindAborted {
-            walk: Walk::new(&self.shared.env.disk, plan.sources.clone()),
-            aborted: Aborted::default(),
+        self.has_to_read(plan.dirty.dirty_bytes * 2 + plan.dirty.clean_bytes);
+        let aborted = self.find_aborted(plan).await?;
+        let secret = [rng.next_u64(), rng.next_u64()];
+        let mut build = Build {
+            walk: Walk::new(disk, sources),
+            codecs: self.shared.codecs.clone(),
+            map: OffsetMap::new(self.shared.upkeep().cleaner_dedupe_bytes, secret),
+            aborted,
+            first: plan.dirty.first,
+            upto: plan.dirty.first,
+            end: plan.dirty.end,
         };
         loop {
             let (back, step) = blocking(move || {
-                let step = find.step();
-                (find, step)
+                let step = build.step();
+                (build, step)
             })
             .await;
-            find = back;
+            build = back;
             match step? {
                 Step::More(bytes) => self.spend(pace, bytes, 0).await?,
-                Step::Done | Step::AskAborted => return Ok(find.aborted),
+                Step::Done => return Ok(build),
             }
+        }
+    }
+
+    /// The aborted transactions of all segments that the pass may rewrite.
+    async fn find_aborted(self: &Arc<Self>, plan: &Plan) -> Result<Aborted, CleanError> {
+        let view = self.stable_view(plan.dirty.end);
+        let found = self.aborted_transactions(Offset::ZERO..plan.dirty.end, view);
+        match found.await {
+            Ok(Some(found)) => Ok(Aborted::new(found)),
+            Err(ReadError::File(error)) => Err(error.into()),
+            Ok(None) | Err(_) => Err(CleanError::Changed),
         }
     }
 
@@ -442,7 +427,8 @@ impl PartitionLog {
             return Ok((filter, first.bytes));
         }
         let bytes = rewrite.cleaned.size;
-        self.swap(group, rewrite.cleaned).await?;
+        self.swap(group, rewrite.cleaned, AbortedRecords::Removed)
+            .await?;
         pace.dropped(filter.counted.dropped - before.dropped);
         Ok((filter, bytes))
     }
@@ -617,11 +603,29 @@ impl State {
             .collect()
     }
 
+    /// The base of the first segment that has [`ABORTED_MAX`] aborted transactions in the dirty
+    /// segments before it.
+    fn end_of_aborted_max(&self) -> Option<Offset> {
+        let mut count = 0;
+        let first = self.segment_of(self.cleaned.max(self.log_start));
+        for segment in self.segments.range(first.unwrap_or(0)..) {
+            if count >= ABORTED_MAX {
+                return Some(segment.base);
+            }
+            let index = segment.aborted.as_ref();
+            count += index.map_or(0, |index| u64::from(index.digest().entries));
+        }
+        None
+    }
+
     fn limits(&self, stable: Offset, now: i64) -> Limits {
-        let open = self.producers.first_open_transaction();
+        let stable = self
+            .producers
+            .last_stable_offset(stable.min(self.durable_end));
+        let unverified = self.unverified().map(|range| range.start);
         Limits {
             cleaned: self.cleaned.max(self.log_start),
-            stable: stable.min(self.durable_end).min(open.unwrap_or(stable)),
+            stable: unverified.map_or(stable, |start| start.min(stable)),
             now,
             dirty_millionths_min: self.config.min_cleanable_dirty_millionths,
             lag_ms_min: self.config.min_compaction_lag_ms,

@@ -8,6 +8,7 @@
 
 mod compacted;
 mod leader_epochs;
+mod producers;
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,13 +23,12 @@ use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, State};
-use crate::batch::{Batches, HEADER_BYTES, headers};
+use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
 use crate::error::{FileError, unless_out_of_space};
-use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{Operation, Place, Traced};
-use crate::producers::{self, Marker, Producers};
+use crate::producers::Producers;
 use crate::shared::Shared;
 
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
@@ -303,6 +303,9 @@ impl PartitionLog {
         state.durable_end = state.log_end;
         if BrokenVariant::ProducerStateLost.is_active() {
             state.producers = Producers::default();
+        }
+        if BrokenVariant::OpenTransactionsLost.is_active() {
+            state.producers.adopt_transactions(Producers::default());
         }
         let start = state.log_start;
         log.apply_log_start(&mut state, start)?;
@@ -703,91 +706,5 @@ impl PartitionLog {
         segment.max_timestamp = greatest;
         segment.load_first_timestamp(shared)?;
         Ok(())
-    }
-
-    /// Rebuilds the producers' state: the newest snapshot not above the log's end, and the batches
-    /// since.
-    pub(super) fn rebuild_producers(&self, state: &mut State) -> Result<(), FileError> {
-        let shared = &*self.shared;
-        let now = shared.env.clock.wall().as_millis();
-        let (mut known, mut from) = (Producers::default(), state.log_start);
-        state.snapshot_at = None;
-        let first_base = state
-            .segments
-            .front()
-            .map_or(state.log_end, |segment| segment.base);
-        let snapshots = self.snapshots()?;
-        // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
-        // may be of a roll after that.
-        let passed = |at: &Offset| *at < state.recovery_point.offset;
-        state.synced_snapshot = snapshots.iter().copied().rfind(passed);
-        for taken_at in snapshots.into_iter().rev() {
-            // One from before the first segment lacks batches that cannot be replayed.
-            if taken_at > state.log_end || taken_at < first_base {
-                continue;
-            }
-            let last = self.batch_at(state, Offset::new(taken_at.get() - 1))?;
-            let last = last.filter(|last| last.next_offset() == taken_at && !last.is_control());
-            // An older snapshot under this name knows an earlier batch as its producer's last.
-            let is_current = |read: &Producers| {
-                let known = last.and_then(|last| read.last_batches().get(&last.producer?.id)?.1);
-                known.is_none_or(|known| known.next() == taken_at)
-            };
-            match self.read_snapshot(taken_at)?.filter(is_current) {
-                Some(mut read) => {
-                    read.all_seen(now);
-                    (known, from) = (read, taken_at);
-                    state.snapshot_at = Some(taken_at);
-                    break;
-                }
-                None => {
-                    tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot")
-                }
-            }
-        }
-        if from < state.log_end && !state.segments.is_empty() {
-            let (first, position, _) = self.boundary(state, from)?;
-            let log_end = state.log_end;
-            for at in first..state.segments.len() {
-                let start = if at == first { position } else { 0 };
-                let scan = state.segments[at].scan(shared)?;
-                scan.headers(start, |header, bytes| {
-                    if header.base_offset >= from && header.base_offset < log_end {
-                        let marker = Marker::parse(header, &bytes[HEADER_BYTES..]);
-                        known.note(header, marker, now);
-                    }
-                    true
-                })?;
-            }
-        }
-        state.producers = known;
-        Ok(())
-    }
-
-    /// Offsets at which there is a snapshot, ascending.
-    fn snapshots(&self) -> Result<Vec<Offset>, FileError> {
-        let entries = match self.shared.env.disk.list(&self.dir) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(e) => return Err(FileError::new("list", &self.dir, e)),
-        };
-        let mut found: Vec<Offset> = entries
-            .iter()
-            .filter_map(|entry| entry.name.strip_suffix(".snapshot")?.parse().ok())
-            .map(Offset::new)
-            .collect();
-        found.sort_unstable();
-        Ok(found)
-    }
-
-    fn read_snapshot(&self, taken_at: Offset) -> Result<Option<Producers>, FileError> {
-        let path = self.dir.join(producers::file_name(taken_at));
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
-            return Ok(None);
-        };
-        let failed = |e| FileError::new("read", &path, e);
-        let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
-        let bytes = chronik_io::fs::read_up_to(&*file, 0, len).map_err(failed)?;
-        Ok(producers::decode(&bytes).ok())
     }
 }

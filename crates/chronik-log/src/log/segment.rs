@@ -1,4 +1,4 @@
-//! One segment of a log: the file of batches and its two indexes.
+//! One segment of a log: the file of batches and its indexes.
 //!
 //! Invariant: a file that was written stays open until its sync succeeded. Opened lazily; a
 //! descriptor that is only read is kept while at most half of the limit is in use.
@@ -16,6 +16,7 @@ use crate::batch::{Batches, Header};
 use crate::error::FileError;
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::shared::Shared;
+use crate::transactions::TransactionIndex;
 
 /// What a segment is, for tools.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +41,8 @@ pub(super) struct Segment {
     pub(super) dirty: bool,
     pub(super) offsets: Index<OffsetEntry>,
     pub(super) times: Index<TimeEntry>,
+    /// `None` unless it has the marker of an aborted transaction.
+    pub(super) aborted: Option<Box<TransactionIndex>>,
     /// The greatest timestamp and the last offset of the first batch that has it.
     pub(super) max_timestamp: Option<(i64, Offset)>,
     /// The greatest timestamp of the first batch, by which its age counts.
@@ -80,6 +83,7 @@ impl Segment {
             dirty: false,
             offsets: Index::empty(dir.join(file_name(base, ".index"))),
             times: Index::empty(dir.join(file_name(base, ".timeindex"))),
+            aborted: None,
             max_timestamp: None,
             first_timestamp: None,
             begun,
@@ -249,6 +253,9 @@ impl Segment {
     }
 
     pub(super) fn flush_indexes(&mut self, shared: &Shared) -> Result<(), FileError> {
+        if let Some(aborted) = &mut self.aborted {
+            aborted.flush(&*shared.env.disk)?;
+        }
         self.offsets.flush(&*shared.env.disk)?;
         self.times.flush(&*shared.env.disk)
     }

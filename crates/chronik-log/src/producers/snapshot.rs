@@ -8,16 +8,38 @@
 //!
 //! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the
 //! last; a reader that expects that keeps a producer's last entry, and so reads this file correctly.
+//!
+//! A log with aborted or unreplicated transactions adds this, which the checksum covers:
+//!
+//! ```text
+//! version i16 = 1 | unverified u8 |
+//! count i32 | per unreplicated transaction: first offset i64, marker offset i64 |
+//! count i32 | per transaction index: segment base i64, entries u32, last offset i64, crc32c u32
+//! ```
+
+use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{BATCHES_MAX, BatchMark, Producer, Producers};
+use super::{BATCHES_MAX, BatchMark, Ended, Producer, Producers};
 use crate::batch::checksum;
+use crate::transactions::IndexDigest;
 
 const VERSION: i16 = 1;
 const ENTRIES_AT: usize = 6;
 const ENTRY_BYTES: usize = 46;
+const TRANSACTIONS_VERSION: i16 = 1;
+
+/// What a snapshot file holds.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Snapshot {
+    pub(crate) producers: Producers,
+    /// The transaction indexes up to the snapshot's offset, by the base offsets of their segments.
+    pub(crate) indexes: BTreeMap<Offset, IndexDigest>,
+    /// Whether the transactions were derived from a log with corrupt batches.
+    pub(crate) is_unverified: bool,
+}
 
 /// A file that is not a snapshot of version 1 or whose checksum does not fit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +56,11 @@ pub(crate) fn file_name(offset: Offset) -> String {
     clippy::cast_possible_wrap,
     reason = "memory bounds it"
 )]
-pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
+pub(crate) fn encode(
+    producers: &Producers,
+    indexes: &BTreeMap<Offset, IndexDigest>,
+    is_unverified: bool,
+) -> Vec<u8> {
     let entries: Vec<_> = producers
         .by_id
         .iter()
@@ -66,13 +92,30 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
         out.put_i32(known.coordinator_epoch);
         out.put_i64(known.txn_first_offset.map_or(-1, Offset::get));
     }
+    let unreplicated = producers.unstable.unreplicated();
+    if is_unverified || !unreplicated.is_empty() || !indexes.is_empty() {
+        out.put_i16(TRANSACTIONS_VERSION);
+        out.put_u8(is_unverified.into());
+        out.put_i32(unreplicated.len() as i32);
+        for ended in unreplicated {
+            out.put_i64(ended.first_offset.get());
+            out.put_i64(ended.marker_offset.get());
+        }
+        out.put_i32(indexes.len() as i32);
+        for (base, digest) in indexes {
+            out.put_i64(base.get());
+            out.put_u32(digest.entries);
+            out.put_i64(digest.last_offset.get());
+            out.put_u32(digest.crc);
+        }
+    }
     let crc = checksum(&out[ENTRIES_AT..]);
     out[2..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
     out
 }
 
 /// Reads a file's bytes.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, InvalidSnapshot> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     let mut input = bytes;
     if input.len() < ENTRIES_AT + 4 || input.get_i16() != VERSION {
         return Err(InvalidSnapshot);
@@ -80,12 +123,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, InvalidSnapshot> {
     if input.get_u32() != checksum(&bytes[ENTRIES_AT..]) {
         return Err(InvalidSnapshot);
     }
-    let count = usize::try_from(input.get_i32()).map_err(|_| InvalidSnapshot)?;
-    if count.checked_mul(ENTRY_BYTES) != Some(input.len()) {
-        return Err(InvalidSnapshot);
-    }
     let mut producers = Producers::default();
-    for _ in 0..count {
+    for _ in 0..read_count(&mut input, ENTRY_BYTES)? {
         let id = ProducerId::new(input.get_i64());
         let epoch = ProducerEpoch::new(input.get_i16());
         let last_sequence = input.get_i32();
@@ -120,10 +159,57 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, InvalidSnapshot> {
                 seen: last_timestamp,
                 coordinator_epoch,
                 txn_first_offset: (txn_first_offset >= 0).then(|| Offset::new(txn_first_offset)),
+                last_marker: 0,
+                guards_from: 0,
             },
         );
     }
-    Ok(producers)
+    for (id, known) in &producers.by_id {
+        if let Some(first_offset) = known.txn_first_offset {
+            producers.unstable.begin(*id, first_offset);
+        }
+    }
+    let mut snapshot = Snapshot {
+        producers,
+        ..Snapshot::default()
+    };
+    if !input.is_empty() {
+        decode_transactions(input, &mut snapshot)?;
+    }
+    Ok(snapshot)
+}
+
+fn decode_transactions(mut input: &[u8], snapshot: &mut Snapshot) -> Result<(), InvalidSnapshot> {
+    if input.len() < 3 || input.get_i16() != TRANSACTIONS_VERSION {
+        return Err(InvalidSnapshot);
+    }
+    snapshot.is_unverified = input.get_u8() != 0;
+    for _ in 0..read_count(&mut input, 16)? {
+        snapshot.producers.unstable.add_unreplicated(Ended {
+            first_offset: Offset::new(input.get_i64()),
+            marker_offset: Offset::new(input.get_i64()),
+        });
+    }
+    for _ in 0..read_count(&mut input, 24)? {
+        let base = Offset::new(input.get_i64());
+        let digest = IndexDigest {
+            entries: input.get_u32(),
+            last_offset: Offset::new(input.get_i64()),
+            crc: input.get_u32(),
+        };
+        snapshot.indexes.insert(base, digest);
+    }
+    input.is_empty().then_some(()).ok_or(InvalidSnapshot)
+}
+
+/// Reads the length of an array, and checks that its items follow.
+fn read_count(input: &mut &[u8], item_bytes: usize) -> Result<usize, InvalidSnapshot> {
+    let count = input
+        .try_get_i32()
+        .ok()
+        .and_then(|n| usize::try_from(n).ok());
+    let fitting = count.filter(|count| *count <= input.len() / item_bytes);
+    fitting.ok_or(InvalidSnapshot)
 }
 
 /// The sequence `delta` before `last`, wrapping below 0.
@@ -159,11 +245,32 @@ mod tests {
                 seen: 44,
                 coordinator_epoch: 3,
                 txn_first_offset: Some(Offset::new(10)),
+                last_marker: 0,
+                guards_from: 0,
             },
         );
-        let bytes = encode(&producers);
+        producers
+            .unstable
+            .begin(ProducerId::new(7), Offset::new(10));
+        let bytes = encode(&producers, &BTreeMap::new(), false);
         assert_eq!(bytes.len(), 10 + 46);
-        assert_eq!(decode(&bytes), Ok(producers));
+        assert_eq!(decode(&bytes).unwrap().producers, producers);
+        producers.unstable.add_unreplicated(Ended {
+            first_offset: Offset::new(3),
+            marker_offset: Offset::new(9),
+        });
+        let digest = IndexDigest {
+            entries: 1,
+            last_offset: Offset::new(9),
+            crc: 77,
+        };
+        let snapshot = Snapshot {
+            producers,
+            indexes: [(Offset::new(2), digest)].into(),
+            is_unverified: true,
+        };
+        let bytes = encode(&snapshot.producers, &snapshot.indexes, true);
+        assert_eq!(decode(&bytes), Ok(snapshot));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 0x10;

@@ -18,4 +18,5 @@ mod retention;
 mod roll;
 mod support;
 mod time;
+mod transactions;
 mod upkeep;

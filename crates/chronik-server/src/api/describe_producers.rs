@@ -1,4 +1,4 @@
-//! DescribeProducers: v0. The idempotent producers a partition knows (KIP-664).
+//! DescribeProducers: v0. A partition's producers and their open transactions (KIP-664).
 
 use std::ops::RangeInclusive;
 

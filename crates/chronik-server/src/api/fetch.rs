@@ -1,6 +1,7 @@
 //! Fetch: v4-v18.
 //!
-//! Behaviour: reads up to the high watermark (clients are never shown more, I2), at least one
+//! Behaviour: reads up to the high watermark (I2), or for `read_committed` up to the last stable
+//! offset and with the aborted transactions among the records (I8). Returns at least one
 //! batch whatever the limits (KIP-74), and parks without any payload until enough bytes, an
 //! error, or the client's own deadline. Broker-only use (a replica id) is refused here: else
 //! anyone could move a high watermark.
@@ -20,7 +21,7 @@ use chronik_protocol::generated::fetch_request::FetchRequest;
 use chronik_protocol::generated::fetch_response::{
     FetchResponse, FetchableTopicResponse, NodeEndpoint,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, IsolationLevel};
 
 use super::{Access, Completed, Context, Handled, Handler};
 use crate::broker::fetch_session::PartitionAnswer;
@@ -39,6 +40,9 @@ impl Handler for Fetch {
         if let Some(code) = refuse(&request) {
             return failed(code).into();
         }
+        let Some(isolation) = IsolationLevel::from_id(request.isolation_level) else {
+            return failed(ErrorCode::InvalidRequest).into();
+        };
         let node = &context.node;
         let clock = node.env.clock.clone();
         // A parked fetch does not see its client go, so it is answered, if with nothing, no later
@@ -55,7 +59,7 @@ impl Handler for Fetch {
         }
         let limits = ReadLimits {
             bytes: size(request.max_bytes).min(allowed_bytes.unwrap_or(0)),
-            read_committed: request.isolation_level == READ_COMMITTED,
+            isolation,
         };
         let min_bytes = size(request.min_bytes);
         let begun = node.fetch_sessions.begin(
@@ -131,9 +135,6 @@ const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 
 /// About what a partition takes in a response besides its records.
 const PARTITION_WIRE_BYTES: usize = 40;
-
-/// Isolation level "read committed" on the wire.
-const READ_COMMITTED: i8 = 1;
 
 fn size(raw: i32) -> usize {
     usize::try_from(raw).unwrap_or(0)

@@ -1,7 +1,7 @@
 //! ListOffsets: v1-v11.
 //!
-//! Behaviour: -1 latest (the high watermark, which is also the last stable offset while there are
-//! no transactions), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last
+//! Behaviour: -1 latest (the high watermark; for `read_committed` the last stable offset, which
+//! also ends its searches by time), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last
 //! tiered (v9, none here), -6 earliest pending upload (v11, none here); a timestamp of 0 or more
 //! asks for the first record at or after it and is answered -1/-1 where there is none. A partition
 //! that is asked for twice is answered once, refused. A new leader that does not know yet what is
@@ -21,7 +21,9 @@ use chronik_protocol::generated::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use chronik_protocol::{Response as _, Str};
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+use chronik_types::{
+    ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
@@ -43,19 +45,23 @@ impl Handler for ListOffsets {
     const ACCESS: Access<ListOffsetsRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: ListOffsetsRequest) -> Handled<ListOffsetsResponse> {
-        let mut response = answer(&context, &request.topics).await;
+        let mut response = answer(&context, &request).await;
         let mut is_outdated = false;
         response.visit_errors(&mut |code| is_outdated |= may_be_outdated(code));
         if is_outdated {
             context.node.wait_for_read_barrier().await;
-            response = answer(&context, &request.topics).await;
+            response = answer(&context, &request).await;
         }
         response.into()
     }
 }
 
 /// Answers by what this node knows now.
-async fn answer(context: &Context, asked: &[ListOffsetsTopic]) -> ListOffsetsResponse {
+async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+    let (asked, isolation) = (
+        &request.topics,
+        IsolationLevel::from_id(request.isolation_level),
+    );
     let image = context.node.image();
     let mut duplicates = duplicates(asked);
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
@@ -72,7 +78,7 @@ async fn answer(context: &Context, asked: &[ListOffsetsTopic]) -> ListOffsetsRes
                     *is_answered = true;
                     Err(ErrorCode::InvalidRequest)
                 }
-                None => find(context, id, asked).await,
+                None => find(context, id, asked, isolation).await,
             };
             partitions.push(respond(context.version, asked.partition_index, found));
         }
@@ -133,21 +139,24 @@ async fn find(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,
     asked: &ListOffsetsPartition,
+    isolation: Option<IsolationLevel>,
 ) -> Result<Option<Found>, ErrorCode> {
     let is_denied = topic == Err(ErrorCode::TopicAuthorizationFailed);
     if !is_denied && !is_supported(asked.timestamp, context.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let topic = topic?;
+    let isolation = isolation.ok_or(ErrorCode::InvalidRequest)?;
     let number = PartitionId::new(asked.partition_index);
     let held = context.node.partition(topic, number);
     let held = held.map_err(|error| of_partition(&error))?;
-    look_up(&held, asked, context.version).await
+    look_up(&held, asked, isolation, context.version).await
 }
 
 async fn look_up(
     partition: &Arc<Partition>,
     asked: &ListOffsetsPartition,
+    isolation: IsolationLevel,
     version: i16,
 ) -> Result<Option<Found>, ErrorCode> {
     let current =
@@ -155,6 +164,7 @@ async fn look_up(
     let positions = partition
         .positions(current)
         .map_err(|error| of_partition(&error))?;
+    let end = positions.end(isolation);
     let at = |offset: Offset, epoch: LeaderEpoch| {
         Ok(Some(Found {
             offset,
@@ -168,13 +178,13 @@ async fn look_up(
         at(positions.log_start, epoch.unwrap_or(positions.leader_epoch))
     };
     let found = match asked.timestamp {
-        LATEST if positions.has_caught_up => at(positions.high_watermark, positions.leader_epoch),
+        LATEST if positions.has_caught_up => at(end, positions.leader_epoch),
         LATEST => Ok(None),
         EARLIEST | EARLIEST_LOCAL => earliest(),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
         MAX_TIMESTAMP => {
             search(partition, move |log| {
-                let found = log.max_timestamp(positions.high_watermark)?;
+                let found = log.max_timestamp(end)?;
                 Ok(found.map(|(offset, timestamp)| (offset, timestamp, log.epoch_at(offset))))
             })
             .await
@@ -182,7 +192,7 @@ async fn look_up(
         timestamp => {
             search(partition, move |log| {
                 let timestamp = Timestamp::from_millis(timestamp);
-                let found = log.offset_for_timestamp(timestamp, positions.high_watermark)?;
+                let found = log.offset_for_timestamp(timestamp, end)?;
                 Ok(found.map(|(offset, timestamp, epoch)| (offset, timestamp, Some(epoch))))
             })
             .await

@@ -121,7 +121,10 @@ pub(super) async fn load<S: ServedShard>(
             }
             // A leader goes on behind damage, and nobody cuts its log: another one leads now.
             Err(Stopped::Unread(
-                ReadError::Corrupt { .. } | ReadError::OutOfRange { .. } | ReadError::Closed,
+                ReadError::Corrupt { .. }
+                | ReadError::UnknownOutcomes { .. }
+                | ReadError::OutOfRange { .. }
+                | ReadError::Closed,
             )) => return None,
         }
         clock.sleep_until(clock.now() + RETRY).await;

@@ -410,6 +410,8 @@ fn failed(error: &ProduceError) -> AppendFailed {
             AppendError::Malformed
             | AppendError::NotContiguous { .. }
             | AppendError::OutOfOrderSequence { .. }
+            | AppendError::InvalidTxnState { .. }
+            | AppendError::CoordinatorFenced { .. }
             | AppendError::InvalidProducerEpoch { .. } => AppendFailed::Other,
         },
     }

@@ -57,11 +57,18 @@ pub(crate) fn may_be_outdated(code: i16) -> bool {
     outdated.iter().any(|outdated| outdated.code() == code)
 }
 
+/// The code of an append that did not happen.
+pub(crate) fn of_produce(error: &ProduceError) -> ErrorCode {
+    Failure::from(error).code
+}
+
 /// The code of a failed read.
 pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        ReadError::Corrupt { .. } | ReadError::File(_) => ErrorCode::KafkaStorageError,
+        ReadError::Corrupt { .. } | ReadError::UnknownOutcomes { .. } | ReadError::File(_) => {
+            ErrorCode::KafkaStorageError
+        }
         ReadError::Closed => ErrorCode::NotLeaderOrFollower,
     }
 }
@@ -195,6 +202,8 @@ fn of_append(error: &AppendError) -> ErrorCode {
         AppendError::Malformed | AppendError::NotContiguous { .. } => ErrorCode::CorruptMessage,
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
+        AppendError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
+        AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         AppendError::StaleLeaderEpoch { .. } | AppendError::Closed | AppendError::Busy => {
             ErrorCode::NotLeaderOrFollower
         }

@@ -6,12 +6,13 @@
 //! earlier life was told may rest on a longer log than this one's.
 //!
 //! - `roles`: opens logs, and leads or follows. - `configs`: what is set for topics and brokers.
-//! - `deletions`: what is no more, lies elsewhere, or is damaged.
+//! - `deletions`: what is no more, lies elsewhere, or is damaged. - `markers`: ends transactions.
 //!
 //! Absent: copying (`replication`), the wire.
 
 mod configs;
 mod deletions;
+mod markers;
 mod roles;
 #[cfg(test)]
 mod tests;

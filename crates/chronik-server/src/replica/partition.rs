@@ -9,6 +9,7 @@
 //! - `read`: reads for consumers.
 //! - `catch_up`: throttling and syncing the backlog of a replica that is not in sync.
 //! - `status`: a snapshot for the simulation's checks.
+//! - `transactions`: verification guards and markers.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
 
@@ -17,6 +18,7 @@ mod follower;
 mod leader;
 mod read;
 mod status;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,12 +26,14 @@ use std::sync::Arc;
 
 use chronik_controller::PartitionRegistration;
 use chronik_io::sync::{Mutex, MutexGuard};
-use chronik_log::{AppendError, Appended, PartitionLog};
+use chronik_log::{AppendError, Appended, PartitionLog, StableView};
 use chronik_replication::{
     Acks, AppendRefused, BacklogSync, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings,
     Registration,
 };
-use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset, PartitionId, TopicName};
+use chronik_types::{
+    Durability, Instant, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId, TopicName,
+};
 use chronik_variants::BrokenVariant;
 use tokio::sync::{Notify, oneshot};
 
@@ -128,6 +132,19 @@ pub(crate) struct Positions {
     pub(crate) leader_epoch: LeaderEpoch,
     /// Whether the high watermark is not below what an earlier leader may have told.
     pub(crate) has_caught_up: bool,
+    /// The last stable offset that goes with the high watermark.
+    pub(crate) stable: StableView,
+}
+
+impl Positions {
+    /// Up to where a consumer reads.
+    pub(crate) fn end(&self, isolation: IsolationLevel) -> Offset {
+        let is_broken = BrokenVariant::ReadPastLastStableOffset.is_active();
+        match isolation {
+            IsolationLevel::ReadCommitted if !is_broken => self.stable.last_stable_offset,
+            IsolationLevel::ReadCommitted | IsolationLevel::ReadUncommitted => self.high_watermark,
+        }
+    }
 }
 
 /// The partition will never commit what was waited for: it is led elsewhere or gone.
@@ -505,8 +522,10 @@ impl Partition {
             .check_epoch(current)
             .map_err(|refused| PartitionError::Epoch(refused, leader_of(leader)))?;
         let (high_watermark, has_caught_up) = (leader.high_watermark(), leader.has_caught_up());
+        let stable = self.log.stable_view(high_watermark);
         Ok(Positions {
-            log_start: self.log.offsets().log_start,
+            log_start: stable.log_start,
+            stable,
             high_watermark,
             leader_epoch: epoch,
             has_caught_up,

@@ -82,7 +82,7 @@ impl RangeFetch {
             // Checked again, because a truncation may have come between.
             Ok(read) => Ok(prefix_below(&read, end).filter(|_| has_same_history())),
             Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => Ok(None),
-            Err(error @ (ReadError::File(_) | ReadError::Closed)) => Err(error),
+            Err(error) => Err(error),
         }
     }
 }

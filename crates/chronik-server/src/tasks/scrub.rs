@@ -71,7 +71,7 @@ async fn scrub_suspected(node: &Broker) {
 async fn scrub_segment(log: &Arc<PartitionLog>, base: Offset, rate: u64) {
     match verify(Arc::clone(log), base, rate).await {
         Ok(()) | Err(ReadError::Closed | ReadError::OutOfRange { .. }) => {}
-        Err(error @ (ReadError::File(_) | ReadError::Corrupt { .. })) => {
+        Err(error) => {
             tracing::warn!(event = "scrub_failed", %error, "cannot scrub a segment; retrying in the next pass");
         }
     }

@@ -15,8 +15,6 @@ pub(super) struct Build {
     pub(super) codecs: CodecPool,
     pub(super) map: OffsetMap,
     pub(super) aborted: Aborted,
-    /// Whether `aborted` is what the whole log says.
-    pub(super) knows_aborted: bool,
     /// The dirty part begins here.
     pub(super) first: Offset,
     /// The map knows every key of the dirty part below (exclusive).
@@ -32,8 +30,6 @@ pub(super) enum Step {
     More(u64),
     /// There is nothing more, or the map is full.
     Done,
-    /// There are transactions, and which were aborted is not known.
-    AskAborted,
 }
 
 impl Build {
@@ -47,9 +43,6 @@ impl Build {
         let mut bytes = 0;
         for met in met {
             bytes += met.batch.len() as u64;
-            if met.header.is_transactional() && !self.knows_aborted {
-                return Ok(Step::AskAborted);
-            }
             let counts = !met.header.is_control()
                 && met.header.next_offset() > self.first
                 && !self.aborted.contains(&met.header);
@@ -81,31 +74,5 @@ impl Build {
         });
         // The filter keeps a batch that cannot be read, so the keys read before the error are valid.
         has_room || read.is_err()
-    }
-}
-
-/// Reads a whole log for the transactions that were aborted.
-#[derive(Debug)]
-pub(super) struct FindAborted {
-    pub(super) walk: Walk,
-    pub(super) aborted: Aborted,
-}
-
-impl FindAborted {
-    /// Reads about a chunk.
-    pub(super) fn step(&mut self) -> Result<Step, CleanError> {
-        let met = self.walk.next()?;
-        if met.is_empty() {
-            return Ok(Step::Done);
-        }
-        let mut bytes = 0;
-        for met in met {
-            bytes += met.batch.len() as u64;
-            if self.aborted.read(&met.header, &met.batch).is_err() {
-                let source = &self.walk.sources[met.source];
-                return Err(source.corrupt(met.position, "too many aborted transactions"));
-            }
-        }
-        Ok(Step::More(bytes))
     }
 }

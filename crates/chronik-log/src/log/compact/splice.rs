@@ -12,6 +12,7 @@ use chronik_io::task::blocking;
 use super::range::Facts;
 use super::rewrite::Rewrite;
 use super::source::{CHUNK_BYTES, Walk};
+use super::swap::AbortedRecords;
 use crate::batch::{Batches, HEADER_BYTES};
 use crate::error::{FileError, LogError};
 use crate::log::index_builder::IndexBuilder;
@@ -48,7 +49,9 @@ impl PartitionLog {
             self.discard(rewrite.cleaned);
             return Err(error.into());
         }
-        Ok(self.swap(&[facts], rewrite.cleaned).await?)
+        Ok(self
+            .swap(&[facts], rewrite.cleaned, AbortedRecords::Kept)
+            .await?)
     }
 
     /// Only a closed and checkpointed segment can be swapped: brings that about for a later attempt.

@@ -26,6 +26,15 @@ use crate::log::segment::{Segment, file_name};
 use crate::log::{Gate, PartitionLog, State, is_partition_dir};
 use crate::shared::Shared;
 
+/// What a rewrite did with the records of aborted transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum AbortedRecords {
+    /// They are gone from this group and all before it, so the group needs no transaction index.
+    Removed,
+    /// The group is one segment, and keeps its transaction index.
+    Kept,
+}
+
 fn swap_name(base: Offset, end: Offset) -> String {
     format!("{:020}.log.{:020}.swap", base.get(), end.get())
 }
@@ -47,6 +56,7 @@ impl PartitionLog {
         self: &Arc<Self>,
         group: &[Facts],
         mut cleaned: Segment,
+        aborted: AbortedRecords,
     ) -> Result<(), CleanError> {
         // Truncations and resets wait meanwhile.
         let _alone = self.rewriting.lock().await;
@@ -69,7 +79,7 @@ impl PartitionLog {
             return Err(FileError::new("rename", &swap, e).into());
         }
         cleaned.path = swap;
-        let done = self.carry_out(group, cleaned).await;
+        let done = self.carry_out(group, cleaned, aborted).await;
         match done {
             Ok(()) => Ok(self.swapped()?),
             Err(_) if self.is_deleted() => Err(CleanError::Changed),
@@ -84,10 +94,15 @@ impl PartitionLog {
         }
     }
 
-    async fn carry_out(&self, group: &[Facts], cleaned: Segment) -> Result<(), FileError> {
+    async fn carry_out(
+        &self,
+        group: &[Facts],
+        cleaned: Segment,
+        aborted: AbortedRecords,
+    ) -> Result<(), FileError> {
         let base = cleaned.base;
         self.sync_names().await?;
-        self.supersede(group, cleaned)?;
+        self.supersede(group, cleaned, aborted)?;
         self.sync_names().await?;
         self.give_name(base)?;
         self.sync_names().await
@@ -99,7 +114,12 @@ impl PartitionLog {
     }
 
     /// From here on readers find the new segment.
-    fn supersede(&self, group: &[Facts], mut cleaned: Segment) -> Result<(), FileError> {
+    fn supersede(
+        &self,
+        group: &[Facts],
+        mut cleaned: Segment,
+        aborted: AbortedRecords,
+    ) -> Result<(), FileError> {
         let mut state = self.lock();
         // A directory of this name may already be another topic's.
         self.check_there(&state)?;
@@ -109,7 +129,9 @@ impl PartitionLog {
         let disk = &*self.shared.env.disk;
         for old in group {
             self.delete_file_later(&file_name(old.base, ".log"))?;
-            self.remove_if_there(&file_name(old.base, ".txnindex"))?;
+            if aborted == AbortedRecords::Removed {
+                self.remove_if_there(&file_name(old.base, ".txnindex"))?;
+            }
             if old.base != cleaned.base {
                 self.remove_if_there(&file_name(old.base, ".index"))?;
                 self.remove_if_there(&file_name(old.base, ".timeindex"))?;
@@ -119,8 +141,16 @@ impl PartitionLog {
         let (index, times) = (name(".index"), name(".timeindex"));
         cleaned.offsets.rename(disk, index)?;
         cleaned.times.rename(disk, times)?;
+        if aborted == AbortedRecords::Kept {
+            cleaned.aborted = state.segments[at].aborted.take();
+        }
+        let mut has_lost_entries = false;
         for mut old in state.segments.drain(at..at + group.len()) {
             old.close_if_clean(&self.shared);
+            has_lost_entries |= old.aborted.is_some();
+        }
+        if has_lost_entries {
+            state.transactions.invalidate_views();
         }
         state.segments.insert(at, cleaned);
         state.rewrites += 1;

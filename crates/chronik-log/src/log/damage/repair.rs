@@ -25,7 +25,18 @@ impl PartitionLog {
     pub async fn repair(self: &Arc<Self>, damage: Damage, intact: LogRead) -> Result<(), LogError> {
         let log = Arc::clone(self);
         // A swap that has begun must end even if the caller goes away.
-        detached(async move { log.replace_range(damage, intact).await }).await
+        detached(async move {
+            let is_complete = intact.next_offset == damage.offsets.end;
+            let undo = log.begin_transaction_repair(&damage, &intact);
+            let replaced = Arc::clone(&log).replace_range(damage, intact).await;
+            if replaced.is_err() {
+                log.undo_transaction_repair(undo);
+            } else if is_complete && log.needs_transaction_rebuild() {
+                blocking(move || log.rebuild_transactions()).await?;
+            }
+            replaced
+        })
+        .await
     }
 
     async fn replace_range(

@@ -36,6 +36,7 @@ pub struct FileRegion {
     file: Arc<dyn File>,
     position: u64,
     len: usize,
+    next_offset: Offset,
     is_invalidated: Arc<AtomicBool>,
     _ticket: Arc<Ticket>,
 }
@@ -53,7 +54,13 @@ impl FileRegion {
         self.len
     }
 
-    /// Whether none are.
+    /// The offset after its last record.
+    #[must_use]
+    pub fn next_offset(&self) -> Offset {
+        self.next_offset
+    }
+
+    /// Whether no bytes are left.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -177,6 +184,7 @@ impl PartitionLog {
             file: place.file,
             position,
             len,
+            next_offset: next,
             is_invalidated,
             _ticket: Arc::new(ticket),
         })

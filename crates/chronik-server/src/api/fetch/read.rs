@@ -11,9 +11,9 @@ use chronik_log::FileRegion;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
-    EpochEndOffset, LeaderIdAndEpoch, PartitionData,
+    AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId};
+use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId};
 
 use super::super::access::TopicKey;
 use super::{Context, size};
@@ -30,8 +30,7 @@ use crate::resources::memory_budget::Reservation;
 pub(super) struct ReadLimits {
     /// Bytes of records in the whole answer, except for the first batch.
     pub(super) bytes: usize,
-    /// Whether aborted transactions are to be named.
-    pub(super) read_committed: bool,
+    pub(super) isolation: IsolationLevel,
 }
 
 /// A fetch after its names were looked up.
@@ -284,7 +283,8 @@ impl Plan {
             .iter()
             .filter_map(|partition| {
                 let positions = partition.found.as_ref().ok()?.readable(None).ok()?;
-                let has_records = partition.request.fetch_offset < positions.high_watermark.get();
+                let end = positions.end(self.limits.isolation);
+                let has_records = partition.request.fetch_offset < end.get();
                 has_records.then(|| size(partition.request.partition_max_bytes))
             })
             .fold(0, usize::saturating_add)
@@ -331,12 +331,13 @@ impl Plan {
                 ));
             }
         };
+        let is_committed = self.limits.isolation == IsolationLevel::ReadCommitted;
         let mut data = PartitionData {
             partition_index: request.partition,
             high_watermark: positions.high_watermark.get(),
-            last_stable_offset: positions.high_watermark.get(),
+            last_stable_offset: positions.stable.last_stable_offset.get(),
             log_start_offset: positions.log_start.get(),
-            aborted_transactions: self.limits.read_committed.then(Vec::new),
+            aborted_transactions: is_committed.then(Vec::new),
             records: Some(Bytes::new()),
             ..PartitionData::default()
         };
@@ -360,25 +361,13 @@ impl Plan {
         let limit = outcome.share.unwrap_or(self.limits.bytes);
         let left = limit.saturating_sub(outcome.bytes);
         let max_bytes = size(request.partition_max_bytes).min(left);
-        let from = Offset::new(request.fetch_offset);
-        let read = held.read(
-            ReadRequest {
-                from,
-                max_bytes,
-                at_least_one: outcome.bytes == 0,
-            },
-            positions,
-            &context.node.cold_reads,
-        );
-        let budget = &context.node.reply_budget;
-        // A copy stays in memory until the client has read it, and a file region does not.
-        let read = read
-            .await
-            .map(|records| match budget.used() > budget.total() / 2 {
-                true => held.prefer_zero_copy(records, from, positions),
-                false => records,
-            });
-        match read {
+        let read = ReadRequest {
+            from: Offset::new(request.fetch_offset),
+            max_bytes,
+            at_least_one: outcome.bytes == 0,
+            isolation: self.limits.isolation,
+        };
+        match read_records(context, held, read, positions, &mut data).await {
             Ok(Records::Copied(records)) => {
                 data.records = Some(records);
                 answer(data)
@@ -393,9 +382,7 @@ impl Plan {
             }
         }
     }
-}
 
-impl Plan {
     /// A replica in the consumer's rack that is in sync, if this leader stands in another one.
     fn nearer(&self, context: &Context, partition: &Partition) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
@@ -413,6 +400,32 @@ impl Plan {
         }
         registration.isr.iter().copied().find(is_near)
     }
+}
+
+/// Reads a partition's records, and adds the aborted transactions among them to `data`.
+async fn read_records(
+    context: &Context,
+    partition: &Partition,
+    request: ReadRequest,
+    positions: Positions,
+    data: &mut PartitionData,
+) -> Result<Records, ErrorCode> {
+    let (node, from) = (&context.node, request.from);
+    let mut records = partition.read(request, positions, &node.cold_reads).await?;
+    // A copy stays in memory until the client has read it, and a file region does not.
+    if node.reply_budget.used() > node.reply_budget.total() / 2 {
+        records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
+    }
+    if request.isolation == IsolationLevel::ReadUncommitted {
+        return Ok(records);
+    }
+    let (records, aborted) = partition.with_aborted(records, from, positions).await?;
+    let listed = aborted.iter().map(|aborted| AbortedTransaction {
+        producer_id: aborted.producer_id.get(),
+        first_offset: aborted.first_offset.get(),
+    });
+    data.aborted_transactions = Some(listed.collect());
+    Ok(records)
 }
 
 fn find(

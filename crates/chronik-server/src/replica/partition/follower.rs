@@ -143,8 +143,10 @@ impl Partition {
             }
             _ if leader.node.is_none() => led,
             _ => {
-                let log_start = self.log.offsets().log_start;
+                let stable = self.log.stable_view(follower.high_watermark());
+                let log_start = stable.log_start;
                 Ok(Positions {
+                    stable,
                     log_start,
                     high_watermark: follower.high_watermark().max(log_start),
                     leader_epoch: leader.epoch,
@@ -255,7 +257,7 @@ impl Partition {
     }
 
     fn advance_to(self: &Arc<Self>, state: &mut State, progress: Progress) {
-        if progress.log_start > self.log.offsets().log_start {
+        if progress.log_start > self.log.stable_view(progress.high_watermark).log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
             // Before readers are woken: what lies below was never compared (I2). A failure is told below.

@@ -1,13 +1,14 @@
 //! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark,
-//! and a follower no corrupt batch.
+//! and a follower no corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::task;
-use chronik_log::{FileRegion, LogRead, ReadError};
-use chronik_types::{ErrorCode, LeaderEpoch, Offset};
+use chronik_log::{AbortedTransaction, FileRegion, LogRead, ReadError};
+use chronik_protocol::BatchIter;
+use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
 
 use super::{Partition, Positions};
@@ -21,6 +22,7 @@ pub(crate) struct ReadRequest {
     pub(crate) max_bytes: usize,
     /// Whether the first batch is returned even if it exceeds `max_bytes` (KIP-74).
     pub(crate) at_least_one: bool,
+    pub(crate) isolation: IsolationLevel,
 }
 
 /// Whole batches.
@@ -37,17 +39,28 @@ impl Records {
             Self::ZeroCopy(region) => region.len(),
         }
     }
+
+    /// The offset after the last record; `None` without batches.
+    fn next_offset(&self) -> Option<Offset> {
+        match self {
+            Self::Copied(bytes) => {
+                let last = BatchIter::new(bytes).map_while(Result::ok).last();
+                last.map(|(_, header)| Offset::new(header.next_offset()))
+            }
+            Self::ZeroCopy(region) => Some(region.next_offset()),
+        }
+    }
 }
 
 impl Partition {
-    /// Reads committed batches, up to the high watermark in `positions`.
+    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`.
     pub(crate) async fn read(
         &self,
         request: ReadRequest,
         positions: Positions,
         throttle: &ColdReadThrottle,
     ) -> Result<Records, ErrorCode> {
-        let (from, mut upto) = (request.from, positions.high_watermark);
+        let (from, mut upto) = (request.from, positions.end(request.isolation));
         if BrokenVariant::ReadPastHighWatermark.is_active() {
             upto = self.log.offsets().log_end;
         }
@@ -74,31 +87,49 @@ impl Partition {
             Err(error) if is_damage(&error) => self.read_past_damage(request, upto).await,
             read => read,
         };
-        read.map_err(|error| {
-            let code = of_read(&error);
-            if code == ErrorCode::KafkaStorageError {
-                tracing::error!(event = "read_failed", topic = %self.topic, partition = %self.partition, %error, "cannot read records");
-            }
-            code
-        })
+        read.map_err(|error| self.read_failed(&error))
     }
 
-    /// Replaces a copy that was just read at `from` by its file region, if the log can provide one.
-    /// That read has brought the batches into the page cache.
-    pub(crate) fn prefer_zero_copy(
+    /// Adds the aborted transactions to records that were read at `from` for `read_committed`. If the
+    /// log has changed since `positions`, the two might not match, and nothing is returned.
+    pub(crate) async fn with_aborted(
         &self,
         records: Records,
         from: Offset,
         positions: Positions,
-    ) -> Records {
+    ) -> Result<(Records, Vec<AbortedTransaction>), ErrorCode> {
+        let may_have_aborted = positions.stable.may_have_aborted(from);
+        let Some(end) = may_have_aborted.then(|| records.next_offset()).flatten() else {
+            return Ok((records, Vec::new()));
+        };
+        let search = self.log.aborted_transactions(from..end, positions.stable);
+        match Box::pin(search).await {
+            Ok(Some(aborted)) => Ok((records, aborted)),
+            Ok(None) => Ok((Records::Copied(Bytes::new()), Vec::new())),
+            Err(error) => Err(self.read_failed(&error)),
+        }
+    }
+
+    fn read_failed(&self, error: &ReadError) -> ErrorCode {
+        let code = of_read(error);
+        if code == ErrorCode::KafkaStorageError {
+            tracing::error!(event = "read_failed", topic = %self.topic, partition = %self.partition, %error, "cannot read records");
+        }
+        code
+    }
+
+    /// Replaces a copy that was just read from `offsets` by its file region, if the log can provide one.
+    /// That read has brought the batches into the page cache.
+    pub(crate) fn prefer_zero_copy(&self, records: Records, offsets: Range<Offset>) -> Records {
         let Records::Copied(copy) = &records else {
             return records;
         };
         if copy.is_empty() {
             return records;
         }
-        let upto = positions.high_watermark;
-        let region = self.log.read_zero_copy(from, copy.len(), upto);
+        let region = self
+            .log
+            .read_zero_copy(offsets.start, copy.len(), offsets.end);
         let region = region.filter(|region| region.len() == copy.len());
         region.map_or(records, Records::ZeroCopy)
     }
@@ -162,6 +193,7 @@ impl Partition {
             from,
             max_bytes,
             at_least_one,
+            ..
         } = request;
         if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
             return Ok(Records::ZeroCopy(region));
@@ -179,6 +211,7 @@ impl Partition {
             from,
             max_bytes,
             at_least_one,
+            ..
         } = request;
         if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
             return Ok(Records::ZeroCopy(region));
@@ -205,6 +238,8 @@ fn is_damage(error: &ReadError) -> bool {
     match error {
         ReadError::Corrupt { .. } => true,
         ReadError::File(error) => error.is_of_device(),
-        ReadError::OutOfRange { .. } | ReadError::Closed => false,
+        ReadError::OutOfRange { .. } | ReadError::UnknownOutcomes { .. } | ReadError::Closed => {
+            false
+        }
     }
 }

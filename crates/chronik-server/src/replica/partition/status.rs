@@ -15,6 +15,8 @@ pub struct ReplicaStatus {
     pub partition_epoch: Option<PartitionEpoch>,
     /// Exclusive end of what this node knows to be committed.
     pub high_watermark: Offset,
+    /// Exclusive end of what `read_committed` consumers get from this node.
+    pub last_stable_offset: Offset,
 }
 
 impl Partition {
@@ -27,12 +29,14 @@ impl Partition {
                 leader_epoch: leader.epoch(),
                 partition_epoch: Some(leader.partition_epoch()),
                 high_watermark: leader.high_watermark(),
+                last_stable_offset: self.log.last_stable_offset(leader.high_watermark()),
             }),
             Role::Follower { follower, .. } => Some(ReplicaStatus {
                 leads: false,
                 leader_epoch: follower.leader_epoch(),
                 partition_epoch: None,
                 high_watermark: follower.high_watermark(),
+                last_stable_offset: self.log.last_stable_offset(follower.high_watermark()),
             }),
             Role::Elsewhere(_) | Role::Gone => None,
         }

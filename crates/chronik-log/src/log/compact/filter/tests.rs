@@ -4,6 +4,8 @@ use chronik_io::{Clock, Waits};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, RecordIter};
 
 use super::*;
+use crate::producers::Producers;
+use crate::transactions::ControlRecord;
 
 const NOW: i64 = 1_000_000;
 const RETENTION: i64 = 1_000;
@@ -51,11 +53,10 @@ fn marker(base: i64, id: i64, commits: bool) -> Bytes {
 /// One pass over a log whose dirty part begins at `dirty`, ending at its end.
 fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<Bytes> {
     let mut map = OffsetMap::new(1 << 16, [3, 4]);
-    let mut aborted = Aborted::default();
     let header = |batch: &Bytes| Header::parse(batch).unwrap();
-    for batch in log {
-        aborted.read(&header(batch), batch).unwrap();
-    }
+    let mut producers = Producers::default();
+    let note = |batch: &Bytes| producers.note(&header(batch), ControlRecord::of_batch(batch), 0);
+    let aborted = Aborted::new(log.iter().filter_map(note));
     for batch in log {
         let header = header(batch);
         if header.is_control() || aborted.contains(&header) {

@@ -1,0 +1,226 @@
+//! The transactions of a log: markers, the last stable offset, and the search for aborted ones.
+//!
+//! Keeps I8. A reader takes a [`StableView`], reads records below its last stable offset, and then
+//! searches for the aborted transactions among them. Whatever removes index entries changes the
+//! view's version, so records and aborted transactions always come from one state of the log.
+//!
+//! - `rebuild`: derives the indexes and the open transactions from the batches.
+
+mod rebuild;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use chronik_io::task::blocking;
+use chronik_types::{LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionVersion};
+use chronik_variants::BrokenVariant;
+
+pub(super) use rebuild::Replay;
+
+use super::segment::file_name;
+use super::{AppendAsLeader, Appended, PartitionLog, State};
+use crate::error::{AppendError, ReadError};
+use crate::producers::{Relation, TransactionalWrite, VerificationGuard};
+use crate::transactions::{AbortedSearch, AbortedTransaction, TransactionIndex, marker_batch};
+
+/// What a `read_committed` reader may see of a log at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StableView {
+    /// The first offset that may be read.
+    pub log_start: Offset,
+    /// Exclusive: every transaction below it has a marker below the high watermark.
+    pub last_stable_offset: Offset,
+    aborted_end: Offset,
+    version: u64,
+}
+
+impl StableView {
+    /// Whether a read from this offset needs [`PartitionLog::aborted_transactions`].
+    #[must_use]
+    pub fn may_have_aborted(&self, from: Offset) -> bool {
+        from < self.aborted_end
+    }
+}
+
+/// What a log keeps about its transaction indexes as a whole.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    /// No aborted transaction reaches this offset.
+    aborted_end: Offset,
+    /// Changes whenever index entries are removed or replaced.
+    version: u64,
+    /// The outcomes of transactions in this range are unknown, because it had corrupt batches when
+    /// it was last replayed. `read_committed` reads of it fail until a repair.
+    unverified: Option<Range<Offset>>,
+    is_rebuilding: bool,
+    /// A repair has replaced transactional batches since the last rebuild.
+    is_rebuild_due: bool,
+}
+
+impl Transactions {
+    /// Readers that began before must not use the indexes.
+    pub(super) fn invalidate_views(&mut self) {
+        self.version += 1;
+    }
+}
+
+impl PartitionLog {
+    /// Begins the verification of a transactional write. `None` if the producer's transaction is open
+    /// here. Otherwise the caller asks the coordinator and passes the guard to [`Self::append_verified`].
+    pub fn begin_verification(
+        &self,
+        write: TransactionalWrite,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
+        self.lock().producers.begin_verification(write)
+    }
+
+    /// Appends the control batch that ends a producer's transaction, as [`Self::append`] does.
+    pub fn append_marker(
+        self: &Arc<Self>,
+        now: Timestamp,
+        leader_epoch: LeaderEpoch,
+        marker: &TransactionMarker,
+    ) -> Result<Appended, AppendError> {
+        let append = AppendAsLeader {
+            now,
+            leader_epoch,
+            batch: marker_batch(marker, now),
+        };
+        let state = &mut *self.lock();
+        let guards_from = state.producers.guards_from(marker.producer_id);
+        let appended = self.append_checked(state, append, |producers, header| {
+            header.producer.ok_or(AppendError::Malformed)?;
+            producers.check_marker(marker).map(|()| Relation::Next)
+        })?;
+        if marker.version == TransactionVersion::V2 {
+            state.producers.keep_guards(marker.producer_id, guards_from);
+        }
+        Ok(appended)
+    }
+
+    /// The view for a high watermark. The log forgets the transactions that have ended below it.
+    pub fn stable_view(&self, high_watermark: Offset) -> StableView {
+        let mut state = self.lock();
+        state.producers.release(high_watermark);
+        let stable = state.producers.last_stable_offset(high_watermark);
+        let unverified_end = state.unverified().map_or(Offset::ZERO, |range| range.end);
+        StableView {
+            log_start: state.log_start,
+            last_stable_offset: stable.max(state.log_start),
+            aborted_end: state.transactions.aborted_end.max(unverified_end),
+            version: state.transactions.version,
+        }
+    }
+
+    /// The last stable offset of [`Self::stable_view`].
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        self.stable_view(high_watermark).last_stable_offset
+    }
+
+    /// The first offset of the oldest open transaction, if there is one.
+    #[must_use]
+    pub fn first_open_transaction(&self) -> Option<Offset> {
+        self.lock().producers.first_open_transaction()
+    }
+
+    /// Whether a transaction is open whose producer has not written here since `time`.
+    #[must_use]
+    pub fn has_transaction_idle_since(&self, time: Timestamp) -> bool {
+        let state = self.lock();
+        state.producers.has_transaction_idle_since(time.as_millis())
+    }
+
+    /// The aborted transactions that overlap `offsets`, by first offset. `None` means that the log has
+    /// changed since `view`, so the caller must read its records again.
+    pub async fn aborted_transactions(
+        self: &Arc<Self>,
+        offsets: Range<Offset>,
+        view: StableView,
+    ) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
+        match self.search_aborted(offsets.clone(), view)? {
+            None => Ok(None),
+            Some(search) if search.needs_files() => {
+                let log = Arc::clone(self);
+                blocking(move || log.read_aborted(offsets, view)).await
+            }
+            Some(search) => Ok(search.finish(&*self.shared.env.disk)?),
+        }
+    }
+
+    /// [`Self::aborted_transactions`] for a thread that may wait for the disk. Rebuilds the indexes if
+    /// one is corrupt.
+    pub fn read_aborted(
+        self: &Arc<Self>,
+        offsets: Range<Offset>,
+        view: StableView,
+    ) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
+        let Some(search) = self.search_aborted(offsets, view)? else {
+            return Ok(None);
+        };
+        let found = search.finish(&*self.shared.env.disk);
+        if self.lock().transactions.version != view.version {
+            return Ok(None);
+        }
+        let found = found?;
+        if found.is_none() && self.rebuild_transactions()? {
+            self.report_rebuilt_transaction_index();
+        }
+        Ok(found)
+    }
+
+    fn search_aborted(
+        &self,
+        offsets: Range<Offset>,
+        view: StableView,
+    ) -> Result<Option<AbortedSearch>, ReadError> {
+        let state = self.lock();
+        if state.transactions.version != view.version {
+            return Ok(None);
+        }
+        if let Some(unverified) = state.unverified()
+            && unverified.start < offsets.end
+            && offsets.start < unverified.end
+        {
+            let (path, offsets) = (self.dir.clone(), unverified.clone());
+            return Err(ReadError::UnknownOutcomes { path, offsets });
+        }
+        let first = state.segment_of(offsets.start).unwrap_or(0);
+        let mut search = AbortedSearch::new(offsets);
+        // A transaction is indexed in the segment of its marker, which may be any later one.
+        for segment in state.segments.range(first..) {
+            let index = segment.aborted.as_ref();
+            let is_complete = index.is_some_and(|index| index.search(&mut search));
+            if is_complete || BrokenVariant::AbortsOfLaterSegmentsIgnored.is_active() {
+                break;
+            }
+        }
+        Ok(Some(search))
+    }
+
+    /// Adds an entry to the index of its marker's segment.
+    pub(super) fn index_aborted(&self, state: &mut State, aborted: AbortedTransaction) {
+        let Some(at) = state.segment_of(aborted.last_offset) else {
+            return;
+        };
+        state.transactions.aborted_end = aborted.last_offset.next();
+        let segment = &mut state.segments[at];
+        let index = segment.aborted.get_or_insert_with(|| {
+            let path = self.dir.join(file_name(segment.base, ".txnindex"));
+            Box::new(TransactionIndex::new(path))
+        });
+        index.push(aborted);
+        if index.has_filled_block()
+            && let Err(error) = index.flush(&*self.shared.env.disk)
+        {
+            tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write a transaction index; its entries stay in memory");
+        }
+    }
+}
+
+impl State {
+    /// See [`Transactions::unverified`]; `None` once the range is deleted.
+    pub(super) fn unverified(&self) -> Option<&Range<Offset>> {
+        let range = self.transactions.unverified.as_ref();
+        range.filter(|range| range.end > self.log_start)
+    }
+}

@@ -1,0 +1,357 @@
+//! Derives a log's transaction indexes and open transactions from its batches.
+//!
+//! Recovery and truncation keep the index files that match the producer snapshot's digests, and
+//! replay the batches after the snapshot. If a file does not match, a read finds a corrupt block, or
+//! a repair has replaced transactional batches, the whole log is replayed. Keeps I8 and I13.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_types::Offset;
+
+use crate::batch::{HEADER_BYTES, Header, headers};
+use crate::error::{FileError, unless_out_of_space};
+use crate::log::scan::SegmentScan;
+use crate::log::segment::file_name;
+use crate::log::{Damage, Gate, LogRead, PartitionLog, State};
+use crate::producers::Producers;
+use crate::transactions::{AbortedTransaction, ControlRecord, IndexDigest, TransactionIndex};
+
+/// A rebuild reads at most this much of the active segment under the log's lock.
+const LOCKED_BYTES_MAX: u64 = 1 << 20;
+
+/// Applies stored batches to a producer state, reading only their headers and the markers.
+#[derive(Debug)]
+pub(in crate::log) struct Replay {
+    pub(in crate::log) producers: Producers,
+    /// Batches that end at or below this offset are skipped.
+    from: Offset,
+    /// The end of the last batch that was applied.
+    next: Offset,
+    /// Wall clock, in ms.
+    now: i64,
+    aborted: Vec<AbortedTransaction>,
+    has_transactions: bool,
+    /// See `Transactions::unverified`.
+    unverified: Option<Range<Offset>>,
+    corrupt_segments: BTreeSet<Offset>,
+}
+
+impl Replay {
+    pub(in crate::log) fn new(producers: Producers, from: Offset, now: i64) -> Self {
+        Self {
+            has_transactions: producers.first_open_transaction().is_some(),
+            producers,
+            from,
+            next: Offset::ZERO,
+            now,
+            aborted: Vec::new(),
+            unverified: None,
+            corrupt_segments: BTreeSet::new(),
+        }
+    }
+
+    /// Reads a segment with these offsets from `position` on.
+    fn read(
+        &mut self,
+        scan: &SegmentScan,
+        position: u64,
+        offsets: &Range<Offset>,
+    ) -> Result<(), FileError> {
+        let stopped = scan.headers(position, |header, bytes| {
+            self.apply(header, bytes, offsets);
+            true
+        })?;
+        if stopped < scan.size {
+            self.note_corrupt(offsets);
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, header: &Header, bytes: &[u8], segment: &Range<Offset>) {
+        self.has_transactions |= header.is_transactional();
+        let is_in_order = header.base_offset >= self.next.max(segment.start)
+            && header.next_offset() <= segment.end;
+        if is_in_order && (!header.is_control() || header.checksum_fits(bytes)) {
+            self.next = header.next_offset();
+        } else {
+            self.note_corrupt(segment);
+            // The sequences of other batches still help to detect duplicates.
+            if header.is_transactional() || !segment.contains(&header.base_offset) {
+                return;
+            }
+        }
+        if header.next_offset() > self.from {
+            let control = ControlRecord::parse(header, &bytes[HEADER_BYTES..]);
+            let aborted = self.producers.note(header, control, self.now);
+            self.aborted.extend(aborted);
+        }
+    }
+
+    /// The unread batches may have ended any open transaction.
+    fn note_corrupt(&mut self, segment: &Range<Offset>) {
+        let open = self.producers.first_open_transaction();
+        let start = open.map_or(segment.start, |open| open.min(segment.start));
+        self.unverified = Some(hull(self.unverified.take(), start..segment.end));
+        self.corrupt_segments.insert(segment.start);
+    }
+}
+
+/// Restores what [`PartitionLog::begin_transaction_repair`] changed.
+#[derive(Debug)]
+pub(in crate::log) struct RepairUndo {
+    unverified: Option<Range<Offset>>,
+    version: u64,
+}
+
+impl PartitionLog {
+    /// Replays the batches from a position in the segment `first` to the end of the log.
+    pub(in crate::log) fn replay_to_end(
+        &self,
+        state: &mut State,
+        replay: &mut Replay,
+        (first, position): (usize, u64),
+    ) -> Result<(), FileError> {
+        for at in first..state.segments.len() {
+            let start = if at == first { position } else { 0 };
+            let offsets = state.offsets_of(at);
+            replay.read(&state.segments[at].scan(&self.shared)?, start, &offsets)?;
+        }
+        Ok(())
+    }
+
+    /// Loads the index files that exist, up to the offset of a snapshot. Returns whether they have
+    /// the snapshot's digests.
+    pub(in crate::log) fn load_transaction_indexes(
+        &self,
+        state: &mut State,
+        files: &BTreeSet<Offset>,
+        taken_at: Offset,
+        mut expected: BTreeMap<Offset, IndexDigest>,
+    ) -> Result<bool, FileError> {
+        state.forget_aborted();
+        // Compaction and retention remove indexes together with the aborted records.
+        let floor = state.cleaned.max(state.log_start);
+        let is_obsolete = |digest: &IndexDigest| digest.entries == 0 || digest.last_offset < floor;
+        let mut is_intact = true;
+        for at in 0..state.segments.len() {
+            let Range { start: base, end } = state.offsets_of(at);
+            if !files.contains(&base) {
+                continue;
+            }
+            let name = file_name(base, ".txnindex");
+            let (disk, path) = (&*self.shared.env.disk, self.dir.join(&name));
+            let index = match TransactionIndex::load(disk, path, base..end.min(taken_at)) {
+                Err(error) if error.is_of_device() => None,
+                loaded => Some(Box::new(loaded?)),
+            };
+            let found = index.as_ref().map(|index| index.digest());
+            let found = found.unwrap_or_default();
+            if found.entries > 0 && expected.get(&base) == Some(&found) {
+                expected.remove(&base);
+                state.segments[at].aborted = index;
+                state.transactions.aborted_end = found.last_offset.next();
+            } else {
+                is_intact &= is_obsolete(&found);
+                self.remove_if_there(&name)?;
+            }
+        }
+        Ok(is_intact && expected.values().all(is_obsolete))
+    }
+
+    /// Adds the aborted transactions of a replay to the indexes, and returns its producers.
+    pub(in crate::log) fn finish_replay(&self, state: &mut State, replay: Replay) -> Producers {
+        for aborted in replay.aborted {
+            self.index_aborted(state, aborted);
+        }
+        if replay.has_transactions || state.transactions.aborted_end > state.log_start {
+            state.transactions.unverified = replay.unverified;
+            for base in replay.corrupt_segments {
+                self.request_scrub(base);
+            }
+        }
+        replay.producers
+    }
+
+    /// Replaces the indexes and the open transactions by those of a replay of the whole log.
+    pub(in crate::log) fn replace_transactions(
+        &self,
+        state: &mut State,
+        mut replay: Replay,
+    ) -> Result<(), FileError> {
+        let indexed = state.segments.iter().filter(|s| s.aborted.is_some());
+        for base in indexed.map(|segment| segment.base) {
+            self.remove_if_there(&file_name(base, ".txnindex"))?;
+        }
+        state.forget_aborted();
+        replay.has_transactions = true;
+        let replayed = self.finish_replay(state, replay);
+        state.producers.adopt_transactions(replayed);
+        // The next checkpoint writes a snapshot with the new digests.
+        state.snapshot_at = None;
+        state.since_index_sync = self.shared.options.index_sync_bytes;
+        state.names_dirty = true;
+        unless_out_of_space(self.flush_transaction_indexes(state)).map(drop)
+    }
+
+    /// Writes all entries to the page cache, and returns the digests by segment.
+    pub(in crate::log) fn flush_transaction_indexes(
+        &self,
+        state: &mut State,
+    ) -> Result<BTreeMap<Offset, IndexDigest>, FileError> {
+        let mut digests = BTreeMap::new();
+        for segment in &mut state.segments {
+            if let Some(index) = &mut segment.aborted {
+                index.flush(&*self.shared.env.disk)?;
+                digests.insert(segment.base, index.digest());
+            }
+        }
+        Ok(digests)
+    }
+
+    pub(in crate::log) fn report_rebuilt_transaction_index(&self) {
+        let rebuilt = &self.shared.integrity.indexes_rebuilt;
+        rebuilt.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(event = "index_rebuilt", path = %self.dir.display(), "rebuilt the partition's transaction indexes, one of which was missing, corrupt or stale");
+    }
+
+    /// Replays the whole log while appends and reads go on. May wait for the disk. Returns false if
+    /// another thread is doing so already, or if the log was closed.
+    pub(in crate::log) fn rebuild_transactions(self: &Arc<Self>) -> Result<bool, FileError> {
+        if std::mem::replace(&mut self.lock().transactions.is_rebuilding, true) {
+            return Ok(false);
+        }
+        loop {
+            match self.try_rebuild() {
+                Ok(Attempt::Done) => return Ok(true),
+                Ok(Attempt::Changed) => {}
+                ended @ (Ok(Attempt::Closed) | Err(_)) => {
+                    self.lock().transactions.is_rebuilding = false;
+                    return ended.map(|_| false);
+                }
+            }
+        }
+    }
+
+    fn try_rebuild(self: &Arc<Self>) -> Result<Attempt, FileError> {
+        let mut state = self.lock();
+        let versions = |state: &State| (state.rewrites, state.transactions.version);
+        let began = versions(&state);
+        let now = self.shared.env.clock.wall().as_millis();
+        let mut replay = Replay::new(Producers::default(), state.log_start, now);
+        let (mut at, mut position) = (state.segment_of(state.log_start).unwrap_or(0), 0);
+        while at < state.segments.len() {
+            let is_active = at + 1 == state.segments.len();
+            let left = state.segments[at].size - position;
+            if state.gate == Gate::Deleted || (is_active && left <= LOCKED_BYTES_MAX) {
+                break;
+            }
+            if left == 0 {
+                (at, position) = (at + 1, 0);
+                continue;
+            }
+            let offsets = state.offsets_of(at);
+            let scan = state.segments[at].scan(&self.shared)?;
+            drop(state);
+            let read = replay.read(&scan, position, &offsets);
+            state = self.lock();
+            // Retention may have removed earlier segments meanwhile, or this one.
+            match state.segment_of(offsets.start) {
+                Some(moved) if versions(&state) == began => (at, position) = (moved, scan.size),
+                _ => return Ok(Attempt::Changed),
+            }
+            read?;
+        }
+        let is_closing = self.shared.is_closing.load(Ordering::Relaxed);
+        if is_closing || matches!(state.gate, Gate::Deleted | Gate::Offline) {
+            return Ok(Attempt::Closed);
+        }
+        self.replay_to_end(&mut state, &mut replay, (at, position))?;
+        self.replace_transactions(&mut state, replay)?;
+        self.list_dirty(&mut state);
+        // Under the same lock, so that a later repair begins a rebuild of its own.
+        state.transactions.is_rebuilding = false;
+        state.transactions.is_rebuild_due = false;
+        Ok(Attempt::Done)
+    }
+
+    /// Called before another replica's batches replace a corrupt range. They may hold aborted records
+    /// that compaction had removed here, together with their index entries.
+    pub(in crate::log) fn begin_transaction_repair(
+        &self,
+        damage: &Damage,
+        intact: &LogRead,
+    ) -> RepairUndo {
+        let mut state = self.lock();
+        let is_transactional =
+            headers(&intact.batches).any(|(_, header)| header.is_transactional());
+        // A corrupt header that a replay has read may have opened a transaction.
+        let open = state.producers.first_open_transaction();
+        let is_due = is_transactional || open.is_some_and(|first| damage.offsets.contains(&first));
+        let may_restore_aborted = is_transactional && state.may_have_gaps();
+        let transactions = &mut state.transactions;
+        transactions.is_rebuild_due |= is_due;
+        let unverified = transactions.unverified.clone();
+        if may_restore_aborted {
+            transactions.unverified = Some(hull(unverified.clone(), damage.offsets.clone()));
+            transactions.invalidate_views();
+        }
+        let version = transactions.version;
+        RepairUndo {
+            unverified,
+            version,
+        }
+    }
+
+    /// Called if the repair has failed.
+    pub(in crate::log) fn undo_transaction_repair(&self, undo: RepairUndo) {
+        let transactions = &mut self.lock().transactions;
+        if transactions.version == undo.version {
+            transactions.unverified = undo.unverified;
+        }
+    }
+
+    /// Whether a completed repair calls for [`Self::rebuild_transactions`]. A state that may be right
+    /// is kept while other ranges are corrupt, because a replay could not read those.
+    pub(in crate::log) fn needs_transaction_rebuild(&self) -> bool {
+        let state = self.lock();
+        let is_due = state.transactions.is_rebuild_due && state.findings.is_empty();
+        is_due || state.unverified().is_some()
+    }
+}
+
+/// How an attempt to rebuild ended.
+enum Attempt {
+    Done,
+    /// Batches that it had read were removed or replaced.
+    Changed,
+    Closed,
+}
+
+impl State {
+    /// The offsets that a segment may hold.
+    fn offsets_of(&self, at: usize) -> Range<Offset> {
+        let next = self.segments.get(at + 1);
+        self.segments[at].base..next.map_or(self.log_end, |next| next.base)
+    }
+
+    /// Empties the indexes in memory.
+    pub(in crate::log) fn forget_aborted(&mut self) {
+        for segment in &mut self.segments {
+            segment.aborted = None;
+        }
+        self.transactions.aborted_end = Offset::ZERO;
+        self.transactions.unverified = None;
+        self.transactions.invalidate_views();
+    }
+}
+
+/// The smallest range that contains both.
+fn hull(known: Option<Range<Offset>>, added: Range<Offset>) -> Range<Offset> {
+    match known {
+        Some(known) => known.start.min(added.start)..known.end.max(added.end),
+        None => added,
+    }
+}

@@ -1,0 +1,128 @@
+//! What a leader checks before it appends a transactional batch or a marker (KIP-890).
+//!
+//! The first batch of a transaction needs the coordinator's confirmation that the partition is in the
+//! transaction. A marker may overtake that confirmation, and the batch would then open a transaction
+//! that no marker ends. The guard prevents this: it is taken before the coordinator is asked, and a
+//! later marker of its producer invalidates it. It holds the number of markers so far, so the log
+//! keeps no state for it, and a refused producer costs no memory. Keeps I8.
+
+use chronik_types::{ProducerEpoch, ProducerId, Sequence, TransactionMarker, TransactionVersion};
+use chronik_variants::BrokenVariant;
+
+use super::{Producer, Producers};
+use crate::batch::{BatchProducer, Header};
+use crate::error::AppendError;
+
+/// A producer that is about to write to a partition in a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TransactionalWrite {
+    /// Its id.
+    pub producer_id: ProducerId,
+    /// Its epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// The protocol of its request.
+    pub version: TransactionVersion,
+}
+
+/// Lets a producer open a transaction on one log, until that log gets a marker of the producer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VerificationGuard {
+    write: TransactionalWrite,
+    markers: u64,
+}
+
+impl Producers {
+    /// `None` if the producer's transaction is open already, so that the coordinator need not be asked.
+    pub(crate) fn begin_verification(
+        &self,
+        write: TransactionalWrite,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
+        let known = self.check_epoch(write.producer_id, write.producer_epoch)?;
+        let is_open = known.is_some_and(|known| known.is_open_in(write.producer_epoch));
+        let markers = self.markers;
+        Ok((!is_open).then_some(VerificationGuard { write, markers }))
+    }
+
+    /// A transactional batch continues an open transaction of its epoch or has a valid guard, and no
+    /// other batch is written during a transaction.
+    pub(super) fn check_transaction(
+        &self,
+        header: &Header,
+        batch: BatchProducer,
+        guard: Option<VerificationGuard>,
+    ) -> Result<(), AppendError> {
+        let known = self.by_id.get(&batch.id);
+        let invalid = AppendError::InvalidTxnState {
+            producer_id: batch.id,
+            is_transactional: header.is_transactional(),
+        };
+        if !header.is_transactional() {
+            let is_open = known.is_some_and(|known| known.txn_first_offset.is_some());
+            return if is_open { Err(invalid) } else { Ok(()) };
+        }
+        if known.is_some_and(|known| known.is_open_in(batch.epoch)) {
+            return Ok(());
+        }
+        let valid_from = self.guards_from(batch.id).max(self.last_forgotten_marker);
+        let is_valid = |VerificationGuard { write, markers }: &VerificationGuard| {
+            (write.producer_id, write.producer_epoch) == (batch.id, batch.epoch)
+                && (*markers >= valid_from || BrokenVariant::NoVerificationGuard.is_active())
+        };
+        let guard = guard.filter(is_valid).ok_or(invalid)?;
+        // With an epoch for each transaction, a transaction always starts at sequence 0.
+        let must_be_first = known.is_none() && guard.write.version == TransactionVersion::V2;
+        let expected = Sequence::new(0);
+        match batch.first_sequence {
+            Some(got) if must_be_first && got != expected => Err(AppendError::OutOfOrderSequence {
+                producer_id: batch.id,
+                expected,
+                got,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// See [`Producer::guards_from`].
+    pub(crate) fn guards_from(&self, id: ProducerId) -> u64 {
+        self.by_id.get(&id).map_or(0, |known| known.guards_from)
+    }
+
+    /// Keeps the guards that were valid before a marker of the second protocol. Its epoch fences the
+    /// transaction that it ends, and the producer's next transaction may hold a guard already.
+    pub(crate) fn keep_guards(&mut self, id: ProducerId, guards_from: u64) {
+        if let Some(known) = self.by_id.get_mut(&id) {
+            known.guards_from = guards_from;
+        }
+    }
+
+    /// Decides whether a marker may be appended. A repeated marker may: it ends nothing.
+    pub(crate) fn check_marker(&self, marker: &TransactionMarker) -> Result<(), AppendError> {
+        let producer_id = marker.producer_id;
+        let Some(known) = self.check_epoch(producer_id, marker.producer_epoch)? else {
+            return Ok(());
+        };
+        // A marker of the second protocol has the epoch of the producer's next transaction.
+        if marker.version == TransactionVersion::V2 && known.is_open_in(marker.producer_epoch) {
+            return Err(AppendError::InvalidProducerEpoch {
+                producer_id,
+                current: known.epoch,
+                got: marker.producer_epoch,
+            });
+        }
+        // An operator's abort may have no coordinator epoch.
+        if (0..known.coordinator_epoch).contains(&marker.coordinator_epoch) {
+            return Err(AppendError::CoordinatorFenced {
+                producer_id,
+                current: known.coordinator_epoch,
+                got: marker.coordinator_epoch,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Producer {
+    fn is_open_in(&self, epoch: ProducerEpoch) -> bool {
+        self.txn_first_offset.is_some() && self.epoch == epoch
+    }
+}

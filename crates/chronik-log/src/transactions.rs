@@ -1,0 +1,129 @@
+//! Kafka's formats for transactions: the control record of a marker, and the transaction index.
+//!
+//! A marker is a transactional control batch without a sequence. Its only record is:
+//!
+//! ```text
+//! key    version i16 = 0 | type i16 (0 abort, 1 commit)
+//! value  version i16 = 0 | coordinator epoch i32
+//! ```
+//!
+//! Absent: which transactions are open (`producers`), and when the index is used (`log/transactions`).
+
+mod index;
+
+use bytes::Bytes;
+use chronik_protocol::{BatchBuilder, Codec, ProducerStamp};
+use chronik_types::{Timestamp, TransactionMarker, TransactionResult};
+
+pub use index::AbortedTransaction;
+pub(crate) use index::{AbortedSearch, ENTRY_BYTES, IndexDigest, TransactionIndex};
+
+use crate::batch::{HEADER_BYTES, Header};
+
+/// The record of a marker.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ControlRecord {
+    /// Commit or abort.
+    pub result: TransactionResult,
+    /// The epoch of the coordinator that sent the marker.
+    pub coordinator_epoch: i32,
+}
+
+impl ControlRecord {
+    /// The record of a whole batch. `None` unless it is a marker that still has its record.
+    #[must_use]
+    pub fn of_batch(batch: &[u8]) -> Option<Self> {
+        Self::parse(&Header::parse(batch)?, &batch[HEADER_BYTES..])
+    }
+
+    /// The same for a header and the bytes after it.
+    pub(crate) fn parse(header: &Header, records: &[u8]) -> Option<Self> {
+        if !header.is_control() {
+            return None;
+        }
+        let mut at = 0;
+        let _length = varint(records, &mut at)?;
+        at += 1;
+        let _timestamp_delta = varint(records, &mut at)?;
+        let _offset_delta = varint(records, &mut at)?;
+        let result = match field(records, &mut at)?.get(2..4)? {
+            [0, 0] => TransactionResult::Abort,
+            [0, 1] => TransactionResult::Commit,
+            _ => return None,
+        };
+        let epoch = field(records, &mut at)?.get(2..6)?.try_into().ok()?;
+        Some(Self {
+            result,
+            coordinator_epoch: i32::from_be_bytes(epoch),
+        })
+    }
+}
+
+/// The control batch of a marker, at offset 0.
+pub(crate) fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
+    let key = [[0; 2], (marker.result as i16).to_be_bytes()].concat();
+    let value = [&[0; 2][..], &marker.coordinator_epoch.to_be_bytes()].concat();
+    let mut builder = BatchBuilder::new(Codec::None)
+        .producer(ProducerStamp {
+            producer_id: marker.producer_id.get(),
+            producer_epoch: marker.producer_epoch.get(),
+            base_sequence: -1,
+        })
+        .transactional()
+        .control();
+    let pushed = builder.push(now.as_millis(), Some(&key), Some(&value), &[]);
+    let built = pushed.and_then(|()| builder.build());
+    built.expect("a batch can hold one small record")
+}
+
+/// A key or value: its length, then its bytes.
+fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
+    let len = usize::try_from(varint(bytes, at)?).ok()?;
+    let field = bytes.get(*at..at.checked_add(len)?)?;
+    *at += len;
+    Some(field)
+}
+
+/// A zigzag varint of at most ten bytes.
+fn varint(bytes: &[u8], at: &mut usize) -> Option<i64> {
+    let mut value: u64 = 0;
+    for shift in (0..70).step_by(7) {
+        let byte = *bytes.get(*at)?;
+        *at += 1;
+        value |= u64::from(byte & 0x7f).checked_shl(shift)?;
+        if byte & 0x80 == 0 {
+            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{ProducerEpoch, ProducerId, TransactionVersion};
+
+    use super::*;
+
+    #[test]
+    fn a_marker_has_kafkas_bytes_and_no_prefix_of_its_record_parses() {
+        let marker = TransactionMarker {
+            producer_id: ProducerId::new(7),
+            producer_epoch: ProducerEpoch::new(3),
+            coordinator_epoch: 0x0102,
+            result: TransactionResult::Commit,
+            version: TransactionVersion::V2,
+        };
+        let batch = marker_batch(&marker, Timestamp::from_millis(5));
+        assert_eq!(Header::parse(&batch).unwrap().attributes, 0x30);
+        let record = [32, 0, 0, 0, 8, 0, 0, 0, 1, 12, 0, 0, 0, 0, 1, 2, 0];
+        assert_eq!(batch[HEADER_BYTES..], record);
+        let expected = ControlRecord {
+            result: TransactionResult::Commit,
+            coordinator_epoch: 0x0102,
+        };
+        assert_eq!(ControlRecord::of_batch(&batch), Some(expected));
+        for len in 0..batch.len() - 1 {
+            assert_eq!(ControlRecord::of_batch(&batch[..len]), None, "{len} bytes");
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Random transactions, truncations, deletions, compactions and power cuts. After each, the last
+//! stable offset and `read_committed` reads must agree with the batches that the log holds (I8).
+
+use std::collections::BTreeMap;
+
+use chronik_io::Rng;
+use chronik_log::{AppendError, LogConfig, LogManagerOptions, MaintenanceOptions};
+use chronik_types::{Durability, Offset, TransactionResult, TransactionVersion};
+use proptest::prelude::*;
+
+use super::fixture::*;
+use crate::compact::by_hand;
+use crate::support::SimWorld;
+
+#[derive(Clone, Copy, Debug)]
+enum Op {
+    /// The result applies if the write opens a transaction.
+    Write(i64, u8, bool),
+    End(i64),
+    /// Enough transactions to fill a block of the index.
+    AbortMany(i64),
+    Plain(u8),
+    Truncate(i64),
+    DeleteTenths(i64),
+    Reset,
+    Compact,
+    Checkpoint,
+}
+
+fn op() -> impl Strategy<Value = Op> {
+    let (id, key) = (0..4_i64, 0..6_u8);
+    prop_oneof![
+        40 => (id.clone(), key.clone(), any::<bool>()).prop_map(|(id, key, c)| Op::Write(id, key, c)),
+        30 => id.clone().prop_map(Op::End),
+        1 => id.prop_map(Op::AbortMany),
+        8 => key.prop_map(Op::Plain),
+        4 => (1..9_i64).prop_map(Op::Truncate),
+        2 => (0..8_i64).prop_map(Op::DeleteTenths),
+        1 => Just(Op::Reset),
+        5 => Just(Op::Compact),
+        5 => Just(Op::Checkpoint),
+    ]
+}
+
+/// What outlives the power cuts.
+#[derive(Default)]
+struct Coordinator {
+    /// By the offset of each transactional record, how its transaction ends.
+    decided: BTreeMap<Offset, TransactionResult>,
+    /// Compaction has relied on the records below it, so no truncation reaches them.
+    high_watermark: Offset,
+}
+
+impl Coordinator {
+    /// How the producer's open transaction ends.
+    fn result(&mut self, node: &Node, id: i64) -> Option<TransactionResult> {
+        self.decided.split_off(&node.log.offsets().log_end);
+        let known = node.log.producers().into_iter().find(|p| p.id.get() == id);
+        let first = known?.txn_first_offset?;
+        Some(self.decided[&first])
+    }
+
+    fn write(&mut self, node: &Node, id: i64, key: u8, commits: bool) -> Result<(), AppendError> {
+        let open = self.result(node, id);
+        let result = open.unwrap_or_else(|| TransactionResult::from_committed(commits));
+        let at = node.log.offsets().log_end;
+        self.decided.insert(at, result);
+        node.try_write(id, &key.to_string(), result).map(drop)
+    }
+
+    fn end(&mut self, node: &Node, id: i64) -> Result<(), AppendError> {
+        let result = self.result(node, id).unwrap_or(TransactionResult::Abort);
+        let marker = marker(id, 0, result, TransactionVersion::V1);
+        node.mark(marker).map(drop)
+    }
+
+    /// Whether the operation succeeded.
+    async fn run(&mut self, node: &Node, op: Op) -> bool {
+        let (log, offsets) = (&node.log, node.log.offsets());
+        let (start, end) = (offsets.log_start, offsets.log_end);
+        match op {
+            Op::Write(id, key, commits) => self.write(node, id, key, commits).is_ok(),
+            Op::End(id) => self.end(node, id).is_ok(),
+            Op::AbortMany(id) => (0..140)
+                .all(|_| self.write(node, id, 0, false).is_ok() && self.end(node, id).is_ok()),
+            Op::Plain(key) => node.try_plain(&key.to_string()).is_ok(),
+            Op::Truncate(back) => {
+                let to = Offset::new(end.get() - back).max(self.high_watermark);
+                log.truncate(to.max(start)).await.is_ok()
+            }
+            Op::DeleteTenths(tenths) => {
+                let start = start.plus((end.get() - start.get()) * tenths / 10);
+                log.set_log_start(start).await.is_ok()
+            }
+            Op::Reset => log.reset(end.plus(10)).await.is_ok(),
+            Op::Compact => self.compact(node).await,
+            Op::Checkpoint => node.manager.checkpoint().await.is_ok(),
+        }
+    }
+
+    async fn compact(&mut self, node: &Node) -> bool {
+        if !matches!(node.log.flush_to_disk().await, Ok(true)) {
+            return false;
+        }
+        self.high_watermark = node.log.offsets().log_end;
+        let key = node.log.key();
+        let before = latest_values(node);
+        let cleaned = node.manager.clean(key.topic_id, key.partition).await;
+        // Another task may have met the power cut.
+        if !node.world.disk.is_stopped() {
+            assert_eq!(latest_values(node), before);
+        }
+        cleaned.is_ok()
+    }
+}
+
+/// By key, the offset of its last committed record.
+fn latest_values(node: &Node) -> BTreeMap<String, i64> {
+    if node.world.disk.is_stopped() {
+        return BTreeMap::new();
+    }
+    let consumed = node.consume(node.log.offsets().log_start, 1 << 20);
+    let by_key = consumed.into_iter().map(|(offset, (key, _))| (key, offset));
+    by_key.collect()
+}
+
+async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
+    let config = LogConfig {
+        cleanup_compact: seed & 1 == 0,
+        delete_retention_ms: 0,
+        segment_bytes: if seed & 6 == 0 { 30_000 } else { 900 },
+        index_interval_bytes: 300,
+        ..LogConfig::default()
+    };
+    let durability = match seed & 24 {
+        0 => Durability::QuorumMemory,
+        _ => Durability::QuorumFsync,
+    };
+    let options = LogManagerOptions {
+        upkeep: MaintenanceOptions {
+            cleaner_bytes_per_second: None,
+            ..MaintenanceOptions::default()
+        },
+        index_sync_bytes: 600,
+        ..by_hand()
+    };
+    let (mut world, rng) = (SimWorld::new(), Rng::seeded(seed));
+    let mut coordinator = Coordinator::default();
+    for (ops, cut_at) in rounds.into_iter().chain([(Vec::new(), 1)]) {
+        let node = Node::open(world, durability, config.clone(), options.clone()).await;
+        node.check();
+        let disk = node.world.disk.clone();
+        disk.crash_after_ops(cut_at);
+        for op in ops {
+            let is_done = tokio::select! {
+                is_done = coordinator.run(&node, op) => is_done,
+                () = disk.stopped() => false,
+            };
+            if disk.is_stopped() {
+                break;
+            }
+            assert!(is_done, "{op:?}");
+            if matches!(op, Op::Truncate(_) | Op::DeleteTenths(_) | Op::Compact) {
+                node.check();
+            }
+        }
+        world = node.world;
+        drop((node.manager, node.log));
+        disk.crash(&rng);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: std::env::var("CHRONIK_LOG_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(100),
+        max_shrink_iters: 400,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+    #[test]
+    fn read_committed_returns_exactly_the_committed_records_whatever_happens_to_the_log(
+        rounds in proptest::collection::vec((proptest::collection::vec(op(), 1..90), 1..600_u64), 1..4),
+        seed in any::<u64>(),
+    ) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(run(rounds, seed));
+    }
+}

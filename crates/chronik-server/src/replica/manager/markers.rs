@@ -1,0 +1,70 @@
+//! Appends transaction markers to the partitions that this node leads.
+
+use chronik_controller::MetadataImage;
+use chronik_types::{ErrorCode, Instant, TopicPartition, TransactionMarker};
+use tokio::task::coop::consume_budget;
+
+use super::ReplicaManager;
+use crate::replica::error_code::{of_partition, of_produce};
+use crate::replica::partition::{Committed, PartitionError};
+
+impl ReplicaManager {
+    /// Appends all markers, then waits until the high watermarks have passed them or until the
+    /// deadline. Returns a code for each marker and partition, in the order given.
+    #[allow(dead_code, reason = "no request is transactional yet")]
+    pub(crate) async fn append_markers(
+        &self,
+        image: &MetadataImage,
+        markers: &[(TransactionMarker, Vec<TopicPartition>)],
+        deadline: Instant,
+    ) -> Vec<Vec<ErrorCode>> {
+        self.logs.wait_for_journal_space().await;
+        let mut codes = Vec::with_capacity(markers.len());
+        let mut waiting = Vec::new();
+        for (marker, partitions) in markers {
+            let mut of_marker = Vec::with_capacity(partitions.len());
+            for partition in partitions {
+                consume_budget().await;
+                let place = (codes.len(), of_marker.len());
+                of_marker.push(match self.append_marker(image, marker, partition) {
+                    Ok(committed) => {
+                        waiting.extend(committed.map(|committed| (place, committed)));
+                        ErrorCode::None
+                    }
+                    Err(code) => code,
+                });
+            }
+            codes.push(of_marker);
+        }
+        for ((marker, partition), committed) in waiting {
+            codes[marker][partition] = tokio::select! {
+                biased;
+                outcome = committed => match outcome {
+                    Ok(Ok(())) => ErrorCode::None,
+                    Ok(Err(_)) | Err(_) => ErrorCode::NotLeaderOrFollower,
+                },
+                () = self.replication.clock.sleep_until(deadline) => ErrorCode::RequestTimedOut,
+            };
+        }
+        codes
+    }
+
+    fn append_marker(
+        &self,
+        image: &MetadataImage,
+        marker: &TransactionMarker,
+        named: &TopicPartition,
+    ) -> Result<Option<Committed>, ErrorCode> {
+        let topic = image.topic(named.topic.as_str());
+        let topic = topic.filter(|topic| topic.partition(named.partition).is_some());
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let partition = match self.get(topic.id, named.partition) {
+            Ok(partition) => partition,
+            // It exists, so other nodes have it.
+            Err(PartitionError::Unknown) => return Err(ErrorCode::NotLeaderOrFollower),
+            Err(error) => return Err(of_partition(&error)),
+        };
+        let append = partition.append_marker(marker);
+        Ok(append.map_err(|error| of_produce(&error))?.committed)
+    }
+}

@@ -1,0 +1,33 @@
+//! What a partition's leader does for transactions: it verifies writes and appends markers.
+//!
+//! Absent: the request to the coordinator, which `broker` sends.
+
+use chronik_log::{TransactionalWrite, VerificationGuard};
+use chronik_replication::Acks;
+use chronik_types::TransactionMarker;
+
+use super::{Append, Partition, ProduceError};
+
+impl Partition {
+    /// Call this before asking the coordinator, and append with the guard. `None` if the producer's
+    /// transaction is open here, so that the coordinator need not be asked.
+    #[allow(dead_code, reason = "no request is transactional yet")]
+    pub(crate) fn begin_verification(
+        &self,
+        write: TransactionalWrite,
+    ) -> Result<Option<VerificationGuard>, ProduceError> {
+        self.check_online()?;
+        self.lock().leader()?;
+        let guard = self.log.begin_verification(write);
+        guard.map_err(ProduceError::Log)
+    }
+
+    /// Appends a marker, which is complete once the high watermark has passed it. The disk's reserve
+    /// does not apply: a transaction that cannot end would block consumers and compaction.
+    pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Append, ProduceError> {
+        let now = self.replication.clock.wall();
+        self.append(Acks::All, |log, leadership| {
+            log.append_marker(now, leadership.epoch, marker)
+        })
+    }
+}
