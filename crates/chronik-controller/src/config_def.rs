@@ -288,7 +288,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("tiering", "tiered storage is not supported"),
     ("tls", "it configures the TLS implementation of Java"),
-    ("txn", "transactions are not supported yet"),
+    ("txn", "two-phase commit is not supported"),
     (
         "units",
         "use the equivalent setting in milliseconds (.ms); this form is an alias only in the settings that a node starts with",

@@ -80,6 +80,8 @@ pub struct ControllerSettings {
     pub default_replication_factor: Option<i16>,
     /// `offsets.topic.replication.factor`, where that many brokers are known; otherwise all of them.
     pub offsets_replication_factor: i16,
+    /// `transaction.state.log.replication.factor`, with the same cap.
+    pub transactions_replication_factor: i16,
     /// The most partition replicas that a request may bring a broker to.
     pub partitions_per_node_max: usize,
     /// This node.
@@ -94,6 +96,7 @@ impl Default for ControllerSettings {
             default_partitions: 1,
             default_replication_factor: None,
             offsets_replication_factor: 3,
+            transactions_replication_factor: 3,
             partitions_per_node_max: usize::MAX,
             node: NodeId::new(0),
             features: Vec::new(),

@@ -32,15 +32,24 @@ pub(crate) struct Timer {
 }
 
 /// At most one deadline for each timer.
-#[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    by_time: BTreeSet<(Instant, Timer)>,
-    by_timer: BTreeMap<Timer, Instant>,
+#[derive(Debug)]
+pub(crate) struct Deadlines<T = Timer> {
+    by_time: BTreeSet<(Instant, T)>,
+    by_timer: BTreeMap<T, Instant>,
 }
 
-impl Deadlines {
+impl<T> Default for Deadlines<T> {
+    fn default() -> Self {
+        Self {
+            by_time: BTreeSet::new(),
+            by_timer: BTreeMap::new(),
+        }
+    }
+}
+
+impl<T: Ord + Clone> Deadlines<T> {
     /// Looks at `at`, or earlier if that was asked for before.
-    pub(crate) fn arm(&mut self, timer: Timer, at: Instant) {
+    pub(crate) fn arm(&mut self, timer: T, at: Instant) {
         match self.by_timer.get(&timer) {
             Some(armed) if *armed <= at => return,
             Some(_) => self.cancel(&timer),
@@ -50,14 +59,14 @@ impl Deadlines {
         self.by_time.insert((at, timer));
     }
 
-    pub(crate) fn cancel(&mut self, timer: &Timer) {
+    pub(crate) fn cancel(&mut self, timer: &T) {
         if let Some((timer, at)) = self.by_timer.remove_entry(timer) {
             self.by_time.remove(&(at, timer));
         }
     }
 
     /// Takes a timer that is due.
-    pub(crate) fn pop(&mut self, now: Instant) -> Option<Timer> {
+    pub(crate) fn pop(&mut self, now: Instant) -> Option<T> {
         if self.next()? > now {
             return None;
         }

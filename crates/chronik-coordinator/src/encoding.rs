@@ -38,6 +38,8 @@ pub enum ReplayError {
         /// The version.
         version: i16,
     },
+    /// The state of a transaction is not one that is stored.
+    UnknownTransactionState(i8),
     /// Bytes that do not say what their type promises.
     Malformed(DecodeError),
 }
@@ -54,6 +56,7 @@ impl fmt::Display for ReplayError {
                 f,
                 "unknown value version {version} for record type {record_type}"
             ),
+            Self::UnknownTransactionState(state) => write!(f, "unknown transaction state {state}"),
             Self::Malformed(error) => write!(f, "malformed record: {error}"),
         }
     }
@@ -109,7 +112,7 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRe
     }
 }
 
-fn read_value<M: Message>(
+pub(crate) fn read_value<M: Message>(
     record_type: i16,
     value: Option<&Bytes>,
 ) -> Result<Option<M>, ReplayError> {
@@ -164,7 +167,11 @@ pub(crate) fn group(
 }
 
 /// A message with its type or version before it.
-fn tagged<M: Message>(tag: i16, message: &M, version: i16) -> Result<Bytes, EncodeError> {
+pub(crate) fn tagged<M: Message>(
+    tag: i16,
+    message: &M,
+    version: i16,
+) -> Result<Bytes, EncodeError> {
     let mut e = Encoder::with_capacity(64);
     e.write(&tag)?;
     message.encode(&mut e, version)?;

@@ -1,5 +1,5 @@
-//! The state machines of coordinators, without I/O: what they have in common, and groups with their
-//! members and committed offsets.
+//! The state machines of coordinators, without I/O: what they have in common, groups with their
+//! members and committed offsets, and [`transaction`]s.
 //!
 //! A [`CoordinatorShard`] is the state of one partition of the topic in which a coordinator keeps
 //! its records. [`GroupShard`] is that of `__consumer_offsets`: every group whose id hashes to the
@@ -35,6 +35,7 @@ mod room;
 mod settings;
 mod shard;
 mod shared;
+pub mod transaction;
 
 use chronik_types::{Instant, Timestamp};
 

@@ -45,6 +45,7 @@ mod raft_voters;
 mod recover_quorum;
 mod security;
 mod throttle_time;
+mod transactions;
 mod unregister_broker;
 mod update_features;
 
@@ -96,6 +97,9 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<delete_records::DeleteRecords>(),
     Api::of::<init_producer_id::InitProducerId>(),
     Api::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
+    Api::of::<transactions::add_partitions_to_txn::AddPartitionsToTxn>(),
+    Api::of::<transactions::add_offsets_to_txn::AddOffsetsToTxn>(),
+    Api::of::<transactions::end_txn::EndTxn>(),
     Api::of::<security::describe_acls::DescribeAcls>(),
     Api::of::<security::create_acls::CreateAcls>(),
     Api::of::<security::delete_acls::DeleteAcls>(),
@@ -124,6 +128,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<describe_cluster::DescribeCluster>(),
     Api::of::<describe_producers::DescribeProducers>(),
     Api::of::<unregister_broker::UnregisterBroker>(),
+    Api::of::<transactions::describe_transactions::DescribeTransactions>(),
+    Api::of::<transactions::list_transactions::ListTransactions>(),
     Api::of::<list_config_resources::ListConfigResources>(),
     Api::of::<describe_topic_partitions::DescribeTopicPartitions>(),
     Api::of::<raft_voters::AddRaftVoter>(),

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
-use crate::coordinator::GroupCoordinator;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
 use crate::metadata::read_barrier::ReadBarrier;
@@ -79,6 +79,7 @@ pub(crate) struct Broker {
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator>,
+    pub(crate) transactions: Arc<TransactionCoordinator>,
     pub(crate) controller: ControllerClient,
     pub(crate) quorum: QuorumClient,
     pub(crate) recovery: Arc<Recovery>,

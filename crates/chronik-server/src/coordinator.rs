@@ -17,6 +17,7 @@ mod served_shard;
 mod shard;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod warm;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use groups::GroupCoordinator;
+pub(crate) use transactions::{MarkerSource, TransactionCoordinator};
 
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;

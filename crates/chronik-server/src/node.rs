@@ -32,7 +32,7 @@ use crate::broker::Broker;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
-use crate::coordinator::GroupCoordinator;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::listener::http::{self, Pages};
 use crate::listener::{self, peer::Services};
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -66,7 +66,7 @@ use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
 use crate::tasks::{alter_partition, liveness_probe, moves, vote_offer};
-use crate::tasks::{repair, retention, scrub};
+use crate::tasks::{repair, retention, scrub, transaction_markers};
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LogOnce;
@@ -225,6 +225,9 @@ impl Node {
         let budgets = budgets::budgets(&env, &config);
         let groups = GroupCoordinator::new(&env, &config, Arc::clone(&replicas), budgets.groups);
         let groups = Arc::new(groups);
+        let transactions =
+            TransactionCoordinator::new(&env, &config, Arc::clone(&replicas), budgets.transactions);
+        let transactions = Arc::new(transactions);
         let broker = Arc::new(Broker {
             health,
             log_levels,
@@ -266,6 +269,7 @@ impl Node {
             advertised: listeners::advertised(&config, &kafka),
             replicas: Arc::clone(&replicas),
             groups: Arc::clone(&groups),
+            transactions: Arc::clone(&transactions),
             data_dir,
             config,
             env,
@@ -277,7 +281,14 @@ impl Node {
         task::spawn_owner(
             &broker.env.exit,
             "publisher",
-            metadata_publisher::publish(feed, Arc::clone(&replicas), groups, peers, image),
+            metadata_publisher::publish(
+                feed,
+                Arc::clone(&replicas),
+                groups,
+                transactions,
+                peers,
+                image,
+            ),
         );
         if let Some(listener) = internal {
             let services = Services {
@@ -442,6 +453,7 @@ fn controller_of(config: &NodeConfig) -> Controller {
         default_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
         offsets_replication_factor: config.groups.offsets_replication_factor,
+        transactions_replication_factor: config.transactions.log_replication_factor,
         partitions_per_node_max: config.partitions_per_node_max,
         node: config.node_id,
         features: features::supported(),
@@ -465,6 +477,10 @@ fn run_beside(broker: &Arc<Broker>, raft: &RaftNode, tasks: &mut Owners) {
     for (listener, jwks) in &broker.sasl.jwks {
         tasks.spawn("jwks", Arc::clone(jwks).refresh(listener.clone()));
     }
+    tasks.spawn(
+        "transaction markers",
+        transaction_markers::run(Arc::clone(broker)),
+    );
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));

@@ -22,6 +22,7 @@ mod session_timing;
 mod spelling;
 mod tls;
 pub(crate) mod topic;
+mod transactions;
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -38,6 +39,7 @@ pub use node_config::{GroupConfig, NodeConfig};
 pub use session_timing::SessionTiming;
 pub use spelling::without_unit;
 pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
+pub use transactions::TransactionConfig;
 
 /// What a setting's text must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -252,7 +254,13 @@ const fn plain(
 }
 
 /// The parts of the table.
-const PARTS: &[&[Setting]] = &[GENERAL, quotas::SETTINGS, tls::SETTINGS, sasl::SETTINGS];
+const PARTS: &[&[Setting]] = &[
+    GENERAL,
+    transactions::SETTINGS,
+    quotas::SETTINGS,
+    tls::SETTINGS,
+    sasl::SETTINGS,
+];
 
 /// The table.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| PARTS.concat());

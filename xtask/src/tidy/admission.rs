@@ -7,7 +7,11 @@ const HANDLERS: &str = "crates/chronik-server/src/api/";
 const RESOLVER: &str = "access.rs";
 const LOOKUPS: [&str; 3] = [".topic(", ".topic_by_id(", ".topics()"];
 /// Calls that match a lookup but find no topic that a client named.
-const EXEMPT: [&str; 2] = [".topic(CONSUMER_OFFSETS)", "entries.topic("];
+const EXEMPT: [&str; 3] = [
+    ".topic(CONSUMER_OFFSETS)",
+    ".topic(TRANSACTION_STATE)",
+    "entries.topic(",
+];
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{CONSUMER_OFFSETS, ErrorCode, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{
+    CONSUMER_OFFSETS, ErrorCode, NodeId, PartitionId, TRANSACTION_STATE, TopicId, TopicName,
+};
 
 use super::configs::check_sizes;
 use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random};
@@ -197,8 +199,9 @@ fn placed(
     let exactly = |wanted: i16| usize::try_from(wanted).unwrap_or(1);
     let up_to = |wanted: i16| known.len().min(exactly(wanted));
     let factor = match topic.replication_factor {
-        // There are no groups without it: it begins with who is there, and gets the others later.
+        // A coordinator's topic starts on the brokers that exist, and gains replicas as others join.
         -1 if topic.name == CONSUMER_OFFSETS => up_to(settings.offsets_replication_factor),
+        -1 if topic.name == TRANSACTION_STATE => up_to(settings.transactions_replication_factor),
         -1 => match settings.default_replication_factor {
             Some(set) => exactly(set),
             None => up_to(3),

@@ -212,6 +212,7 @@ impl Context {
         let on_cluster = match self.api_key {
             ApiKey::CreateTopics | ApiKey::DeleteTopics => Some(operation),
             ApiKey::OffsetForLeaderEpoch => Some(AclOperation::ClusterAction),
+            ApiKey::AddPartitionsToTxn if self.version >= 4 => Some(AclOperation::ClusterAction),
             _ => None,
         };
         if on_cluster.is_some_and(|operation| self.may(operation, Resource::CLUSTER)) {

@@ -1,12 +1,13 @@
-//! FindCoordinator: v0-v6. Which node keeps a group's state.
+//! FindCoordinator: v0-v6. The node that coordinates a group or a transactional id.
 //!
+//! Behaviour: a coordinator's topic is created by the first lookup, which waits for it. Share groups,
+//! and transactions before the cluster's upgrade, are refused with codes that clients do not retry.
 //! Version notes: v1 key types and error messages; v4 many keys, each with an error of its own
-//! (KIP-699); v6 share groups. The topic that keeps groups is made when the first one is looked
-//! for, and the answer waits for it. There are no transactions and no share groups yet: their
-//! keys are refused in a way that clients do not repeat.
+//! (KIP-699); v6 share groups.
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_protocol::Str;
 use chronik_protocol::generated::find_coordinator_request::FindCoordinatorRequest;
@@ -17,7 +18,7 @@ use chronik_types::ErrorCode;
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::BrokerView;
-use crate::settings::internal_topics::CONSUMER_OFFSETS;
+use crate::settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -96,20 +97,37 @@ async fn prepare(context: &Context, key_type: i8) {
             node.auto_create(None, &[CONSUMER_OFFSETS]).await;
         }
         TRANSACTION => {
-            tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, "rejected a request for a transaction coordinator: transactions are not supported yet");
+            if let Err(error) = node.wait_for_level(Capability::Transactions).await {
+                tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, %error, "rejected a request for a transaction coordinator");
+            } else if node.image().topic(TRANSACTION_STATE).is_none() {
+                node.auto_create(None, &[TRANSACTION_STATE]).await;
+            } else {
+                // A client that is sent to a node that has just died backs off before it asks again.
+                node.wait_for_leader_elections(|topic| topic.name.as_str() == TRANSACTION_STATE)
+                    .await;
+            }
         }
         _ => {}
     }
 }
 
 fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missing> {
-    match key_type {
-        GROUP => {}
+    let node = &context.node;
+    let image = node.image();
+    let (topic, partition) = match key_type {
+        GROUP => (
+            image.topic(CONSUMER_OFFSETS),
+            node.groups.place(&image, key),
+        ),
         TRANSACTION => {
-            return Err(Missing::new(
-                ErrorCode::TransactionalIdAuthorizationFailed,
-                "Transactions are not supported yet.",
-            ));
+            if let Err(error) = image.check_level(Capability::Transactions) {
+                return Err(Missing {
+                    code: ErrorCode::TransactionalIdAuthorizationFailed,
+                    text: error.message.unwrap_or_default(),
+                });
+            }
+            let partition = node.transactions.place(&image, key);
+            (image.topic(TRANSACTION_STATE), partition)
         }
         SHARE => {
             return Err(Missing::new(
@@ -123,19 +141,16 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
                 text: format!("Unknown coordinator type {other}."),
             });
         }
-    }
+    };
     let unavailable = || {
         Missing::new(
             ErrorCode::CoordinatorNotAvailable,
             "The coordinator is not available.",
         )
     };
-    let node = &context.node;
-    let image = node.image();
-    let topic = image.topic(CONSUMER_OFFSETS).ok_or_else(unavailable)?;
-    let partition = node.groups.place(&image, key).map_err(|_| unavailable())?;
     let leader = topic
-        .partition(partition)
+        .zip(partition.ok())
+        .and_then(|(topic, partition)| topic.partition(partition))
         .and_then(|registration| registration.leader)
         .ok_or_else(unavailable)?;
     node.broker(&image, leader, &context.connection.listener)

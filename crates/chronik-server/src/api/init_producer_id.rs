@@ -1,17 +1,22 @@
-//! InitProducerId: v0-v5. Gives an idempotent producer its id.
+//! InitProducerId: v0-v5. Gives a producer its id and epoch.
 //!
-//! Behaviour: a producer id is drawn from a block that the controller granted; every request
-//! without a transactional id gets a fresh one with epoch 0. A transactional id is refused with
-//! TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which is fatal to the client at once, instead of a
-//! retriable error that would keep it waiting for a minute.
+//! Behaviour: without a transactional id, every request gets a fresh id with epoch 0, from a block that
+//! the controller granted. With one, the coordinator aborts the open transaction and fences the previous
+//! producer. A cluster without transactions refuses it with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which
+//! every client reports at once instead of retrying.
+//! Version notes: v3 a running producer's id and epoch (KIP-360); v4 PRODUCER_FENCED.
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::acl::{AclOperation, Resource, ResourceType};
+use chronik_controller::Capability;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_coordinator::transaction::{Operation, Producer};
+use chronik_protocol::Str;
 use chronik_protocol::generated::init_producer_id_request::InitProducerIdRequest;
 use chronik_protocol::generated::init_producer_id_response::InitProducerIdResponse;
 use chronik_types::ErrorCode;
 
+use super::transactions::{producer, resource, update_producer, wire_code};
 use super::{Access, Context, Handled, Handler};
 
 pub(super) struct InitProducerId;
@@ -25,28 +30,18 @@ impl Handler for InitProducerId {
         context: Context,
         request: InitProducerIdRequest,
     ) -> Handled<InitProducerIdResponse> {
-        let id = match &request.transactional_id {
-            Some(id) if !may_use(&context, id) => {
-                Err(ErrorCode::TransactionalIdAuthorizationFailed)
-            }
-            Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
-            Some(id) => {
-                tracing::warn!(event = "transactions_refused", peer = %context.connection.peer, transactional_id = id.as_str(), "transactions are not supported yet");
-                Err(ErrorCode::TransactionalIdAuthorizationFailed)
-            }
-            None => match authorize_idempotence(&context) {
-                Ok(()) => context.node.producer_ids.next(&context.node).await,
-                Err(code) => Err(code),
-            },
+        let initialized = match &request.transactional_id {
+            Some(id) => init_transactional(&context, id, &request).await,
+            None => init_idempotent(&context).await,
         };
-        match id {
-            Ok(id) => InitProducerIdResponse {
-                producer_id: id.get(),
-                producer_epoch: 0,
+        match initialized {
+            Ok(producer) => InitProducerIdResponse {
+                producer_id: producer.id.get(),
+                producer_epoch: producer.epoch.get(),
                 ..InitProducerIdResponse::default()
             },
             Err(code) => InitProducerIdResponse {
-                error_code: code.code(),
+                error_code: wire_code(&context, code, 4),
                 producer_id: -1,
                 producer_epoch: -1,
                 ..InitProducerIdResponse::default()
@@ -56,9 +51,33 @@ impl Handler for InitProducerId {
     }
 }
 
-fn may_use(context: &Context, transactional_id: &str) -> bool {
-    let resource = Resource::new(ResourceType::TransactionalId, transactional_id);
-    context.authorize(AclOperation::Write, resource).is_ok()
+async fn init_idempotent(context: &Context) -> Result<Producer, ErrorCode> {
+    authorize_idempotence(context)?;
+    let id = context.node.producer_ids.next(&context.node).await?;
+    Ok(producer(id.get(), 0))
+}
+
+async fn init_transactional(
+    context: &Context,
+    id: &Str,
+    request: &InitProducerIdRequest,
+) -> Result<Producer, ErrorCode> {
+    context.authorize(AclOperation::Write, resource(id))?;
+    let expected = match (request.producer_id, request.producer_epoch) {
+        _ if id.is_empty() => return Err(ErrorCode::InvalidRequest),
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(producer(id, epoch)),
+    };
+    if let Err(error) = context.node.wait_for_level(Capability::Transactions).await {
+        tracing::warn!(event = "transactions_refused", peer = %context.connection.peer, transactional_id = id.as_str(), %error, "refused a transactional producer");
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    let init = Operation::Init {
+        timeout_ms: request.transaction_timeout_ms,
+        expected,
+    };
+    update_producer(context, id.clone(), init).await
 }
 
 /// WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).

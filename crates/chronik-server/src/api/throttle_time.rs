@@ -36,6 +36,8 @@ with_field! {
     OffsetFetchResponse FindCoordinatorResponse JoinGroupResponse HeartbeatResponse
     LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse ListGroupsResponse
     ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
+    AddPartitionsToTxnResponse AddOffsetsToTxnResponse EndTxnResponse DescribeTransactionsResponse
+    ListTransactionsResponse
     InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse CreateAclsResponse
     DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse AlterReplicaLogDirsResponse
     DescribeLogDirsResponse CreatePartitionsResponse CreateDelegationTokenResponse

@@ -16,6 +16,8 @@ pub(super) struct Budgets {
     pub(super) connection_slots: Budget,
     /// As much again as all of these: what groups have committed stays.
     pub(super) groups: usize,
+    /// Half as much as the groups: transactional ids stay until they expire.
+    pub(super) transactions: usize,
 }
 
 /// Of sixteen parts requests have six, codecs two, replies five, connections three.
@@ -36,6 +38,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
         },
         connections,
         groups: total,
+        transactions: total / 2,
     }
 }
 

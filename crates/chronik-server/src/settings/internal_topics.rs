@@ -5,7 +5,7 @@
 //! there can be is the controller's to say: it knows of nodes that have not registered yet.
 
 use chronik_controller::CreatableTopic;
-pub(crate) use chronik_types::CONSUMER_OFFSETS;
+pub(crate) use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use crate::settings::NodeConfig;
 
@@ -17,17 +17,33 @@ pub(crate) fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
         replication_factor: -1,
         ..CreatableTopic::default()
     };
-    if name != CONSUMER_OFFSETS {
-        return topic;
-    }
-    let groups = &config.groups;
-    let settings = [
-        ("cleanup.policy", "compact".to_owned()),
-        ("compression.type", "producer".to_owned()),
-        ("segment.bytes", groups.offsets_segment_bytes.to_string()),
-    ];
+    let transactions = &config.transactions;
+    let (partitions, mut settings) = match name {
+        CONSUMER_OFFSETS => {
+            let settings = vec![
+                ("compression.type", "producer".to_owned()),
+                (
+                    "segment.bytes",
+                    config.groups.offsets_segment_bytes.to_string(),
+                ),
+            ];
+            (config.groups.offsets_partitions, settings)
+        }
+        TRANSACTION_STATE => {
+            let mut settings = vec![
+                ("compression.type", "uncompressed".to_owned()),
+                ("segment.bytes", transactions.log_segment_bytes.to_string()),
+                ("unclean.leader.election.enable", "false".to_owned()),
+            ];
+            let min_isr = transactions.log_min_isr;
+            settings.extend(min_isr.map(|min| ("min.insync.replicas", min.to_string())));
+            (transactions.log_partitions, settings)
+        }
+        _ => return topic,
+    };
+    settings.insert(0, ("cleanup.policy", "compact".to_owned()));
     CreatableTopic {
-        partitions: groups.offsets_partitions,
+        partitions,
         configs: settings
             .into_iter()
             .map(|(name, value)| (name.to_owned(), Some(value)))

@@ -10,7 +10,7 @@ use chronik_controller::acl::AuthorizerConfig;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
 
-use super::{InternalTls, SessionTiming, Voter};
+use super::{InternalTls, SessionTiming, TransactionConfig, Voter};
 
 use super::cluster::check_secret;
 use super::listeners::prefixed;
@@ -96,6 +96,8 @@ pub struct NodeConfig {
     pub fetch_sessions_max: usize,
     /// `offsets.*`, `offset.*` and `group.*`
     pub groups: GroupConfig,
+    /// `transaction.*` and `transactional.*`
+    pub transactions: TransactionConfig,
     /// `chronik.memory.budget.bytes`; `None` is chosen at start.
     pub memory_budget_bytes: Option<usize>,
     /// `chronik.produce.pipeline.max`
@@ -286,6 +288,7 @@ impl NodeConfig {
             fetch_bytes_max: read.parsed("fetch.max.bytes")?,
             fetch_sessions_max: read.parsed("max.incremental.fetch.session.cache.slots")?,
             groups: read.groups()?,
+            transactions: TransactionConfig::read(&read)?,
             memory_budget_bytes: Some(read.parsed("chronik.memory.budget.bytes")?)
                 .filter(|bytes| *bytes > 0),
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
@@ -414,7 +417,7 @@ impl Reader<'_> {
     }
 
     /// Nothing where the text is empty.
-    fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
+    pub(super) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
         match self.text(name) {
             "" => Ok(None),
             _ => self.parsed(name).map(Some),

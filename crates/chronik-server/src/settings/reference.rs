@@ -75,12 +75,14 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("min.insync.replicas", "`1`"),
     ("node.id", "none"),
     ("sasl.enabled.mechanisms", "`GSSAPI`"),
+    ("transaction.state.log.min.isr", "`2`"),
 ];
 
 const CLUSTER: &str = "Node, listeners and cluster membership";
 const REPLICATION: &str = "Replication, failover and leader election";
 const LOGS: &str = "Topic defaults, retention and compaction";
 const GROUPS: &str = "Consumer groups and offsets";
+const TRANSACTIONS: &str = "Transactions";
 const SECURITY: &str = "Security";
 const RESOURCES: &str = "Connections, memory, disk and throttles";
 
@@ -111,6 +113,8 @@ fn heading(name: &str) -> &'static str {
         REPLICATION
     } else if starts(&["group.", "offset"]) {
         GROUPS
+    } else if starts(&["transaction"]) {
+        TRANSACTIONS
     } else if starts(&["chronik.", "connections.", "socket."]) || name.contains("fetch.") {
         RESOURCES
     } else {
@@ -124,7 +128,15 @@ fn page() -> String {
 
 fn nodes() -> String {
     let mut text = String::new();
-    for title in [CLUSTER, SECURITY, REPLICATION, LOGS, GROUPS, RESOURCES] {
+    for title in [
+        CLUSTER,
+        SECURITY,
+        REPLICATION,
+        LOGS,
+        GROUPS,
+        TRANSACTIONS,
+        RESOURCES,
+    ] {
         text += &format!(
             "\n### {title}\n\n\
              | Name and TOML key | Default | Values | Flag and variable | Live | Description |\n\

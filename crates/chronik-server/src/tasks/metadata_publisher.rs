@@ -10,7 +10,7 @@ use chronik_controller::MetadataImage;
 use chronik_raft::MetadataFeed;
 use tokio::sync::watch;
 
-use crate::coordinator::GroupCoordinator;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 
@@ -22,6 +22,7 @@ pub(crate) async fn publish(
     mut feed: MetadataFeed,
     replicas: Arc<ReplicaManager>,
     groups: Arc<GroupCoordinator>,
+    transactions: Arc<TransactionCoordinator>,
     peers: Arc<Peers>,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
@@ -50,6 +51,7 @@ pub(crate) async fn publish(
             changes.count(replication.node, images, &update.delta);
         }
         groups.apply(&update.image, &update.delta);
+        transactions.apply(&update.image, &update.delta);
         tracing::trace!(
             target: "chronik::metadata",
             index = update.image.applied().map(chronik_types::LogIndex::get),

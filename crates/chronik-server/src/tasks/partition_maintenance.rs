@@ -11,11 +11,17 @@ use chronik_controller::{ControllerRequest, ControllerResponse, MetadataImage, W
 use chronik_raft::RaftNode;
 
 use crate::broker::Broker;
-use crate::settings::internal_topics::CONSUMER_OFFSETS;
+use crate::settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 /// Runs for ever.
 pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
-    tokio::join!(balance(&node, &raft), raise(&node, &raft));
+    let offsets = node.config.groups.offsets_replication_factor;
+    let transactions = node.config.transactions.log_replication_factor;
+    tokio::join!(
+        balance(&node, &raft),
+        raise(&node, &raft, CONSUMER_OFFSETS, offsets),
+        raise(&node, &raft, TRANSACTION_STATE, transactions),
+    );
 }
 
 /// Gives leaderships back to the replicas that are to have them.
@@ -47,18 +53,18 @@ async fn balance(node: &Broker, raft: &RaftNode) {
     }
 }
 
-/// Adds replicas to what coordinators keep, where a cluster has grown.
-async fn raise(node: &Broker, raft: &RaftNode) {
-    let factor = usize::try_from(node.config.groups.offsets_replication_factor).unwrap_or(1);
+/// Adds replicas to a coordinator's topic when the cluster has grown.
+async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
+    let factor = usize::try_from(factor).unwrap_or(1);
     let (mut images, mut leadership) = (node.image.clone(), raft.leadership());
     let mut is_told = false;
     loop {
         let image = Arc::clone(&images.borrow_and_update());
         let is_local = leadership.borrow_and_update().is_local;
-        let lacks = is_local && lacks_replicas(&image, factor);
+        let lacks = is_local && lacks_replicas(&image, topic, factor);
         if lacks {
             let wanted = vec![WantedReplicas {
-                topic: CONSUMER_OFFSETS.to_owned(),
+                topic: topic.to_owned(),
                 factor,
             }];
             let request = ControllerRequest::RaiseInternalTopics { wanted };
@@ -68,7 +74,7 @@ async fn raise(node: &Broker, raft: &RaftNode) {
             {
                 tracing::info!(
                     event = "replicas_added",
-                    topic = CONSUMER_OFFSETS,
+                    topic,
                     "increasing the replication factor of an internal topic"
                 );
             }
@@ -85,9 +91,9 @@ async fn raise(node: &Broker, raft: &RaftNode) {
     }
 }
 
-fn lacks_replicas(image: &MetadataImage, factor: usize) -> bool {
+fn lacks_replicas(image: &MetadataImage, topic: &str, factor: usize) -> bool {
     let wanted = factor.min(image.brokers_for_replicas().count());
-    let topic = image.topic(CONSUMER_OFFSETS);
+    let topic = image.topic(topic);
     topic.is_some_and(|topic| {
         topic
             .partitions()

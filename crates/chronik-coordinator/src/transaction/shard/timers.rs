@@ -1,0 +1,92 @@
+//! What a shard does by itself: it aborts transactions that time out, and removes idle ids.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use chronik_protocol::Str;
+use chronik_variants::BrokenVariant;
+
+use super::{FollowUp, TransactionShard};
+use crate::transaction::metadata::elapsed;
+use crate::transaction::request::EndCause;
+use crate::transaction::transitions;
+use crate::{Decision, Now};
+
+/// The first check for expired ids comes early: leadership may move more often than the interval.
+const FIRST_EXPIRY_CHECK: Duration = Duration::from_secs(60);
+/// Ids that one step of the check reads.
+const EXPIRY_IDS_MAX: usize = 1024;
+/// Bytes of ids after which a batch of tombstones ends.
+const EXPIRY_BYTES_MAX: usize = 64 << 10;
+
+/// A deadline of the shard.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Timer {
+    /// The timeout of an ongoing transaction.
+    Timeout(Str),
+    /// The next attempt to append a complete record.
+    Complete(Str),
+    /// The first waiting request of an id can be decided, or has waited too long.
+    Resume(Str),
+    /// The next step of the check for expired ids.
+    Expiry,
+}
+
+impl TransactionShard {
+    pub(super) fn fire(&mut self, now: Now, timer: Timer) -> Decision<FollowUp> {
+        match timer {
+            Timer::Timeout(id) => self.time_out(now, id).into_decision(),
+            Timer::Complete(id) => self.complete(now, id).into_decision(),
+            Timer::Resume(id) => self.resume(now, &id),
+            Timer::Expiry => self.expire_ids(now).into_decision(),
+        }
+    }
+
+    pub(super) fn arm_first_expiry_check(&mut self, now: Now) {
+        let delay = FIRST_EXPIRY_CHECK.min(self.settings.id_expiration_check_interval);
+        self.deadlines.arm(Timer::Expiry, now.instant + delay);
+    }
+
+    fn time_out(&self, now: Now, id: Str) -> FollowUp {
+        if BrokenVariant::NoTransactionTimeout.is_active() {
+            return FollowUp::default();
+        }
+        let current = &self.entries[&id];
+        let metadata = transitions::abort(current, Some(current.producer), now.wall);
+        let retry_at = now.instant + self.settings.abort_retry_interval;
+        FollowUp {
+            changes: vec![(id.clone(), Some(metadata))],
+            cause: Some(EndCause::TimedOut),
+            retry: Some((Timer::Timeout(id), retry_at)),
+            ..FollowUp::default()
+        }
+    }
+
+    /// One step of the check. Tombstones that cannot be appended are left to the next check.
+    fn expire_ids(&mut self, now: Now) -> FollowUp {
+        let start = self.expiry_cursor.take();
+        let start = start.map_or(Bound::Unbounded, Bound::Excluded);
+        let entries = self.entries.range::<Str, _>((start, Bound::Unbounded));
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        for (index, (id, metadata)) in entries.enumerate() {
+            let idle = elapsed(metadata.updated, now.wall);
+            if !metadata.state.is_open() && idle >= self.settings.id_expiration {
+                changes.push((id.clone(), None));
+                bytes += id.len();
+            }
+            if index + 1 == EXPIRY_IDS_MAX || bytes >= EXPIRY_BYTES_MAX {
+                self.expiry_cursor = Some(id.clone());
+                break;
+            }
+        }
+        let delay = match self.expiry_cursor {
+            Some(_) => Duration::ZERO,
+            None => self.settings.id_expiration_check_interval,
+        };
+        self.deadlines.arm(Timer::Expiry, now.instant + delay);
+        FollowUp {
+            changes,
+            ..FollowUp::default()
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The rules for one transactional id: from its metadata and a request to the next metadata.
+//!
+//! No request is decided in a prepare state; the shard holds it back. EndTxn in the second protocol,
+//! where a retry comes from the previous epoch:
+//!
+//! | state | abort, retry | abort | commit, retry | commit |
+//! |---|---|---|---|---|
+//! | Empty | fenced | new epoch | fenced | invalid state |
+//! | Ongoing | fenced | new epoch, markers | fenced | new epoch, markers |
+//! | CompleteAbort | succeeds | new epoch | invalid state | invalid state |
+//! | CompleteCommit | invalid state | new epoch | succeeds | invalid state |
+//!
+//! In the first protocol the epoch stays, and a complete state accepts only its own result. Every
+//! epoch that a producer receives passes [`Rules::usable`], which rotates an exhausted producer id.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_types::{ErrorCode, Timestamp, TopicPartition, TransactionResult, TransactionVersion};
+use chronik_variants::BrokenVariant;
+
+use super::metadata::{Producer, TransactionMetadata, TransactionState};
+use super::request::{Operation, Reply};
+
+/// What a request that is not refused leads to.
+#[derive(Debug)]
+pub(super) enum Transition {
+    /// The metadata stays as it is.
+    Keep(Reply),
+    /// The response follows this record.
+    Write(TransactionMetadata, Reply),
+    /// This record aborts the ongoing transaction; the request is decided again after its markers.
+    Fence(TransactionMetadata),
+}
+
+/// What a decision needs besides the metadata and the request.
+pub(super) struct Rules {
+    pub(super) now: Timestamp,
+    pub(super) timeout_max: Duration,
+    /// A new producer id with its first epoch, if the request brought one.
+    pub(super) unused: Option<Producer>,
+}
+
+impl Rules {
+    /// Decides a request. The error is the response to a request that changes nothing.
+    pub(super) fn decide(
+        &self,
+        current: Option<&TransactionMetadata>,
+        operation: &Operation,
+    ) -> Result<Transition, Reply> {
+        let known = current.ok_or(Reply::Failed(ErrorCode::InvalidProducerIdMapping));
+        match operation {
+            Operation::Init {
+                timeout_ms,
+                expected,
+            } => self.init(current, *timeout_ms, *expected),
+            Operation::Add {
+                producer,
+                partitions,
+                version,
+            } => self.add(known?, *producer, partitions, *version),
+            Operation::Verify {
+                producer,
+                partitions,
+            } => {
+                let current = known?;
+                current.check_producer(*producer).map_err(Reply::Failed)?;
+                let verified = partitions.iter().map(|p| current.partitions.contains(p));
+                Ok(Transition::Keep(Reply::Verified(verified.collect())))
+            }
+            Operation::End {
+                producer,
+                result,
+                version,
+            } => self.end(known?, *producer, *result, *version),
+        }
+    }
+
+    /// `producer`, or a new producer id if its epoch is only for markers.
+    fn usable(&self, producer: Producer) -> Result<Producer, Reply> {
+        if producer.is_usable() {
+            Ok(producer)
+        } else {
+            self.unused.ok_or(Reply::NeedsProducerId)
+        }
+    }
+
+    fn init(
+        &self,
+        current: Option<&TransactionMetadata>,
+        timeout_ms: i32,
+        expected: Option<Producer>,
+    ) -> Result<Transition, Reply> {
+        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        if timeout.is_zero() || timeout > self.timeout_max {
+            return Err(Reply::Failed(ErrorCode::InvalidTransactionTimeout));
+        }
+        let (producer, previous) = match current {
+            None => (self.unused.ok_or(Reply::NeedsProducerId)?, None),
+            Some(current) if expected.is_some() && expected == current.previous => {
+                (self.usable(current.producer)?, expected)
+            }
+            Some(current) => {
+                if expected.is_some_and(|expected| current.check_producer(expected).is_err()) {
+                    return Err(Reply::Failed(ErrorCode::ProducerFenced));
+                }
+                if current.state == TransactionState::Ongoing
+                    && !BrokenVariant::ZombieNotFenced.is_active()
+                {
+                    return Ok(Transition::Fence(abort(current, expected, self.now)));
+                }
+                (self.usable(current.producer.bumped())?, expected)
+            }
+        };
+        let metadata = TransactionMetadata {
+            producer,
+            previous,
+            next: None,
+            timeout,
+            state: TransactionState::Empty,
+            partitions: BTreeSet::new(),
+            started: None,
+            updated: self.now,
+            version: TransactionVersion::V1,
+        };
+        Ok(Transition::Write(metadata, Reply::Producer(producer)))
+    }
+
+    fn add(
+        &self,
+        current: &TransactionMetadata,
+        producer: Producer,
+        partitions: &[TopicPartition],
+        version: TransactionVersion,
+    ) -> Result<Transition, Reply> {
+        current.check_producer(producer).map_err(Reply::Failed)?;
+        let is_ongoing = current.state == TransactionState::Ongoing;
+        if is_ongoing && partitions.iter().all(|p| current.partitions.contains(p)) {
+            return Ok(Transition::Keep(Reply::Done));
+        }
+        let mut metadata = TransactionMetadata {
+            previous: None,
+            state: TransactionState::Ongoing,
+            started: current.started.filter(|_| is_ongoing).or(Some(self.now)),
+            updated: self.now,
+            version,
+            ..current.clone()
+        };
+        metadata.partitions.extend(partitions.iter().cloned());
+        Ok(Transition::Write(metadata, Reply::Done))
+    }
+
+    fn end(
+        &self,
+        current: &TransactionMetadata,
+        producer: Producer,
+        result: TransactionResult,
+        version: TransactionVersion,
+    ) -> Result<Transition, Reply> {
+        let bumps = version == TransactionVersion::V2;
+        if bumps && current.previous == Some(producer) {
+            return self.end_again(current, result);
+        }
+        let accepts_stale = BrokenVariant::StaleEndTxnAccepted.is_active()
+            && current.state == TransactionState::Ongoing
+            && producer.id == current.producer.id;
+        if !accepts_stale {
+            current.check_producer(producer).map_err(Reply::Failed)?;
+        }
+        let mut metadata = TransactionMetadata {
+            previous: bumps.then_some(current.producer),
+            updated: self.now,
+            version,
+            ..current.clone()
+        };
+        match current.state {
+            TransactionState::Ongoing => {
+                metadata.state = TransactionState::Prepare(result);
+                if bumps {
+                    metadata.producer = current.producer.bumped();
+                }
+                let continued = self.usable(metadata.producer)?;
+                metadata.next = Some(continued).filter(|next| *next != metadata.producer);
+                Ok(Transition::Write(metadata, Reply::Producer(continued)))
+            }
+            // A write of this epoch may still be on its way; the new epoch fences it.
+            _ if bumps && result == TransactionResult::Abort => {
+                let continued = self.usable(current.producer.bumped())?;
+                metadata.producer = continued;
+                metadata.state = TransactionState::Complete(result);
+                metadata.started = Some(self.now);
+                Ok(Transition::Write(metadata, Reply::Producer(continued)))
+            }
+            state if !bumps && state == TransactionState::Complete(result) => {
+                Ok(Transition::Keep(Reply::Producer(producer)))
+            }
+            _ => Err(Reply::Failed(ErrorCode::InvalidTxnState)),
+        }
+    }
+
+    /// EndTxn from the previous epoch: a retry, or the end of a transaction that has timed out.
+    fn end_again(
+        &self,
+        current: &TransactionMetadata,
+        result: TransactionResult,
+    ) -> Result<Transition, Reply> {
+        match current.state {
+            TransactionState::Complete(ended) if ended == result => {
+                let producer = self.usable(current.producer)?;
+                let metadata = TransactionMetadata {
+                    producer,
+                    ..current.clone()
+                };
+                Ok(Transition::Write(metadata, Reply::Producer(producer)))
+            }
+            TransactionState::Complete(_) => Err(Reply::Failed(ErrorCode::InvalidTxnState)),
+            _ => Err(Reply::Failed(ErrorCode::ProducerFenced)),
+        }
+    }
+}
+
+/// The coordinator's own abort of an ongoing transaction. The producer may continue with the new
+/// epoch only if it is named as `previous`.
+///
+/// The markers carry a new epoch whatever the producer's protocol, so they are of the second.
+pub(super) fn abort(
+    current: &TransactionMetadata,
+    previous: Option<Producer>,
+    now: Timestamp,
+) -> TransactionMetadata {
+    TransactionMetadata {
+        producer: current.producer.bumped(),
+        previous,
+        state: TransactionState::Prepare(TransactionResult::Abort),
+        updated: now,
+        version: TransactionVersion::V2,
+        ..current.clone()
+    }
+}
+
+/// The metadata once a prepared transaction's markers are written; `None` in any other state.
+pub(super) fn complete(
+    current: &TransactionMetadata,
+    now: Timestamp,
+) -> Option<TransactionMetadata> {
+    let TransactionState::Prepare(result) = current.state else {
+        return None;
+    };
+    Some(TransactionMetadata {
+        producer: current.next.unwrap_or(current.producer),
+        next: None,
+        state: TransactionState::Complete(result),
+        partitions: BTreeSet::new(),
+        updated: now,
+        ..*current
+    })
+}

@@ -1,0 +1,75 @@
+//! The APIs of the transaction coordinator: one file each, and what they share.
+//!
+//! Absent: InitProducerId and FindCoordinator, which also serve other clients, and the APIs that
+//! partitions and the group coordinator serve.
+
+pub(super) mod add_offsets_to_txn;
+pub(super) mod add_partitions_to_txn;
+pub(super) mod describe_transactions;
+pub(super) mod end_txn;
+pub(super) mod list_transactions;
+
+use chronik_controller::Capability;
+use chronik_controller::acl::{AclOperation, Resource, ResourceType};
+use chronik_coordinator::transaction::{Operation, Producer, ProducerRequest};
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
+
+use super::Context;
+
+pub(super) fn resource(transactional_id: &str) -> Resource<'_> {
+    Resource::new(ResourceType::TransactionalId, transactional_id)
+}
+
+/// Checks that the client may write with a transactional id, and that the cluster has transactions.
+async fn admit(context: &Context, transactional_id: &str) -> Result<(), ErrorCode> {
+    context.authorize(AclOperation::Write, resource(transactional_id))?;
+    let level = context.node.wait_for_level(Capability::Transactions).await;
+    level.map_err(|error| error.code)
+}
+
+pub(super) const fn producer(id: i64, epoch: i16) -> Producer {
+    Producer {
+        id: ProducerId::new(id),
+        epoch: ProducerEpoch::new(epoch),
+    }
+}
+
+/// Runs InitProducerId or EndTxn. A producer id is drawn only if the coordinator needs one.
+pub(super) async fn update_producer(
+    context: &Context,
+    transactional_id: Str,
+    operation: Operation,
+) -> Result<Producer, ErrorCode> {
+    let node = &context.node;
+    let mut request = ProducerRequest {
+        transactional_id,
+        operation,
+        unused_id: None,
+    };
+    loop {
+        let image = node.image();
+        match node
+            .transactions
+            .update_producer(&image, request.clone())
+            .await?
+        {
+            Some(producer) => return Ok(producer),
+            None => {
+                // The client retries this code; the controller's own mean nothing to it.
+                let id = node.producer_ids.next(node).await;
+                request.unused_id = Some(id.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?);
+            }
+        }
+    }
+}
+
+/// The code for the request's version: PRODUCER_FENCED exists from `fenced_since` on.
+pub(super) fn wire_code(context: &Context, code: ErrorCode, fenced_since: i16) -> i16 {
+    match code {
+        ErrorCode::ProducerFenced if context.version < fenced_since => {
+            ErrorCode::InvalidProducerEpoch.code()
+        }
+        code => code.code(),
+    }
+}

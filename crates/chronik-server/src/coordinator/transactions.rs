@@ -1,0 +1,249 @@
+//! The transaction coordinator: transactional ids, served by the runtime from `__transaction_state`.
+//!
+//! Absent: the rules (`chronik-coordinator`), the wire (`api/transactions`), and the sending of
+//! markers (`tasks/transaction_markers`).
+
+mod marker_source;
+mod metrics;
+
+use std::sync::Arc;
+
+use chronik_controller::{MetadataDelta, MetadataImage};
+use chronik_coordinator::GroupMemory;
+use chronik_coordinator::transaction::{
+    ListFilter, ListedTransaction, Operation, Producer, ProducerRequest, Reply, Request, Settings,
+    TransactionMetadata, TransactionShard, TransactionState,
+};
+use chronik_io::Env;
+use chronik_protocol::Str;
+use chronik_types::{
+    ErrorCode, PartitionId, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition,
+    TransactionVersion,
+};
+
+pub(crate) use self::marker_source::MarkerSource;
+use self::metrics::TransactionMetrics;
+use super::CoordinatorRuntime;
+use super::served_shard::{ServedShard, ShardEvent};
+use crate::replica::manager::ReplicaManager;
+use crate::settings::NodeConfig;
+
+/// See the module's documentation.
+pub(crate) struct TransactionCoordinator {
+    runtime: CoordinatorRuntime<TransactionShard>,
+    pub(crate) metrics: TransactionMetrics,
+}
+
+impl TransactionCoordinator {
+    /// `bytes` is the memory budget of all transactional ids.
+    pub(crate) fn new(
+        env: &Env,
+        config: &NodeConfig,
+        replicas: Arc<ReplicaManager>,
+        bytes: usize,
+    ) -> Self {
+        let transactions = &config.transactions;
+        let settings = Settings {
+            timeout_max: transactions.timeout_max,
+            abort_retry_interval: transactions.abort_retry_interval,
+            id_expiration: transactions.id_expiration,
+            id_expiration_check_interval: transactions.id_expiration_check_interval,
+            first_epoch: transactions.first_epoch,
+            memory: Arc::new(GroupMemory::new(bytes)),
+        };
+        Self {
+            runtime: CoordinatorRuntime::new(env, config.node_id, replicas, settings),
+            metrics: TransactionMetrics::default(),
+        }
+    }
+
+    /// The partition of `__transaction_state` that stores a transactional id.
+    pub(crate) fn place(
+        &self,
+        image: &MetadataImage,
+        transactional_id: &str,
+    ) -> Result<PartitionId, ErrorCode> {
+        self.runtime.place(image, transactional_id)
+    }
+
+    /// InitProducerId or EndTxn: the id and epoch that the producer continues with. `None` if nothing
+    /// was done because the request needs an unused producer id.
+    pub(crate) async fn update_producer(
+        &self,
+        image: &MetadataImage,
+        request: ProducerRequest,
+    ) -> Result<Option<Producer>, ErrorCode> {
+        let shard = self.place(image, &request.transactional_id)?;
+        match self.ask(shard, Request::Producer(request)).await? {
+            Reply::Producer(producer) => Ok(Some(producer)),
+            Reply::NeedsProducerId => Ok(None),
+            other => unexpected(&other),
+        }
+    }
+
+    /// Adds partitions to a producer's transaction, all or none.
+    pub(crate) async fn add_partitions(
+        &self,
+        image: &MetadataImage,
+        transactional_id: &str,
+        producer: Producer,
+        partitions: Vec<TopicPartition>,
+        version: TransactionVersion,
+    ) -> Result<(), ErrorCode> {
+        let add = Operation::Add {
+            producer,
+            partitions,
+            version,
+        };
+        self.operate(image, transactional_id, add).await.map(drop)
+    }
+
+    /// For a partition leader: the first protocol verifies that each partition is in the producer's
+    /// transaction, and the second adds it.
+    pub(crate) async fn check_partitions(
+        &self,
+        image: &MetadataImage,
+        transactional_id: &str,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        partitions: &[TopicPartition],
+        version: TransactionVersion,
+    ) -> Vec<ErrorCode> {
+        let (count, partitions) = (partitions.len(), partitions.to_vec());
+        let producer = Producer { id, epoch };
+        let operation = match version {
+            TransactionVersion::V1 => Operation::Verify {
+                producer,
+                partitions,
+            },
+            TransactionVersion::V2 => Operation::Add {
+                producer,
+                partitions,
+                version,
+            },
+        };
+        let code = |is_verified: bool| match is_verified {
+            true => ErrorCode::None,
+            false => ErrorCode::InvalidTxnState,
+        };
+        match self.operate(image, transactional_id, operation).await {
+            Ok(Reply::Verified(verified)) => verified.into_iter().map(code).collect(),
+            Ok(Reply::Done) => vec![ErrorCode::None; count],
+            Ok(other) => unexpected(&other),
+            Err(code) => vec![code; count],
+        }
+    }
+
+    /// The committed metadata of a transactional id.
+    pub(crate) async fn describe(
+        &self,
+        image: &MetadataImage,
+        transactional_id: Str,
+    ) -> Result<TransactionMetadata, ErrorCode> {
+        let shard = self.place(image, &transactional_id)?;
+        match self.ask(shard, Request::Describe(transactional_id)).await? {
+            Reply::Described(metadata) => Ok(*metadata),
+            other => unexpected(&other),
+        }
+    }
+
+    /// The matching transactional ids that this node coordinates. Fails while a shard is loading,
+    /// because the client would take a partial list for the whole.
+    pub(crate) async fn list(
+        &self,
+        filter: &ListFilter,
+    ) -> Result<Vec<ListedTransaction>, ErrorCode> {
+        let mut all = Vec::new();
+        for shard in self.runtime.shards() {
+            match self.ask(shard, Request::List(filter.clone())).await {
+                Ok(Reply::Listed(listed)) => all.extend(listed),
+                Ok(other) => unexpected(&other),
+                Err(ErrorCode::NotCoordinator) => {}
+                Err(code) => return Err(code),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
+    pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        self.runtime.apply(image, delta);
+    }
+
+    async fn operate(
+        &self,
+        image: &MetadataImage,
+        transactional_id: &str,
+        operation: Operation,
+    ) -> Result<Reply, ErrorCode> {
+        let request = Request::Producer(ProducerRequest {
+            transactional_id: transactional_id.into(),
+            operation,
+            unused_id: None,
+        });
+        let shard = self.place(image, transactional_id)?;
+        self.ask(shard, request).await
+    }
+
+    async fn ask(&self, shard: PartitionId, request: Request) -> Result<Reply, ErrorCode> {
+        match self.runtime.ask(shard, request, None).await? {
+            Reply::Failed(code) => Err(code),
+            Reply::MemoryFull => {
+                // Clients retry, so the log has the first refusal and ever fewer of the others.
+                let refused = self.metrics.refused_for_memory.inc() + 1;
+                if refused.is_power_of_two() {
+                    tracing::warn!(
+                        event = "transaction_memory_full",
+                        refused,
+                        "refused a transactional id or partition: the memory for transactions is used up; raise chronik.memory.budget.bytes or lower transactional.id.expiration.ms"
+                    );
+                }
+                Err(ErrorCode::CoordinatorNotAvailable)
+            }
+            reply => Ok(reply),
+        }
+    }
+}
+
+fn unexpected(reply: &Reply) -> ! {
+    unreachable!("unexpected response from a transaction shard: {reply:?}")
+}
+
+impl ServedShard for TransactionShard {
+    const TOPIC: &'static str = TRANSACTION_STATE;
+
+    fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>) {
+        match event {
+            ShardEvent::Loaded {
+                shard,
+                records,
+                known,
+                unreadable,
+                took,
+            } => {
+                let states = TransactionState::ALL.into_iter();
+                let open = states.filter(|state| state.is_open());
+                let open: usize = open.map(|state| shard.count(state)).sum();
+                tracing::info!(event = "transaction_shard_loaded", %partition, records, known, unreadable, open, ms = took.as_millis(), "transaction coordinator loaded a partition of __transaction_state");
+            }
+            ShardEvent::Abandoned => {
+                tracing::info!(event = "transaction_shard_abandoned", %partition, "this node is no longer the transaction coordinator for a partition of __transaction_state");
+            }
+            ShardEvent::Unusable { offset } => {
+                tracing::error!(event = "transaction_shard_unusable", %partition, %offset, "this replica of __transaction_state is corrupt; an intact replica will take over as transaction coordinator");
+            }
+            ShardEvent::Unread { offset, error } => {
+                tracing::error!(event = "transaction_shard_unread", %partition, %offset, %error, "cannot read a partition of __transaction_state; retrying");
+            }
+            ShardEvent::Damaged { offset, next } => {
+                tracing::error!(event = "transaction_shard_damaged", %partition, %offset, %next, "skipped a corrupt range of __transaction_state; check for hanging transactions with `chronik txn find-hanging`");
+            }
+            ShardEvent::Unreadable { error } => {
+                tracing::warn!(event = "transaction_record_unreadable", %partition, %error, "skipped an unreadable record of __transaction_state");
+            }
+            ShardEvent::AppendFailed { reason } => {
+                tracing::warn!(event = "transaction_append_failed", %partition, ?reason, "cannot append to __transaction_state; the transaction's state is unchanged");
+            }
+        }
+    }
+}

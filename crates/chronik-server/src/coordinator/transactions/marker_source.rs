@@ -1,0 +1,69 @@
+//! The marker sender's handle to one shard, for one term of this node as its coordinator.
+
+use std::sync::{Arc, Weak};
+
+use chronik_coordinator::transaction::{PreparedTransaction, Reply, Request, TransactionShard};
+use chronik_types::{ErrorCode, LeaderEpoch};
+use tokio::sync::oneshot;
+
+use super::super::Shard;
+use super::super::shard::Command;
+use super::{TransactionCoordinator, unexpected};
+
+/// Never reaches the shard of a later term, in which sequence numbers mean other transactions, and does
+/// not keep its own shard running.
+#[derive(Clone)]
+pub(crate) struct MarkerSource {
+    shard: Weak<Shard<TransactionShard>>,
+    /// Partitions refuse markers of an older coordinator epoch.
+    pub(crate) coordinator_epoch: LeaderEpoch,
+}
+
+impl PartialEq for MarkerSource {
+    fn eq(&self, other: &Self) -> bool {
+        self.shard.ptr_eq(&other.shard)
+    }
+}
+
+impl TransactionCoordinator {
+    /// A handle to each shard that this node serves.
+    pub(crate) fn marker_sources(&self) -> Vec<MarkerSource> {
+        let shards = self.runtime.lock_read();
+        let sources = shards.values().map(|shard| MarkerSource {
+            shard: Arc::downgrade(shard),
+            coordinator_epoch: shard.since,
+        });
+        sources.collect()
+    }
+}
+
+impl MarkerSource {
+    /// Waits for committed prepare records beyond a sequence number. `None` once the term has ended.
+    pub(crate) async fn take(&self, after: u64) -> Option<Vec<PreparedTransaction>> {
+        loop {
+            match self.ask(Request::TakeMarkers { after }).await? {
+                Ok(Reply::Markers(transactions)) => return Some(transactions),
+                Ok(Reply::Failed(_)) | Err(ErrorCode::NotCoordinator) => return None,
+                Ok(other) => unexpected(&other),
+                // The records are not committed yet.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Reports that every partition has a transaction's marker.
+    pub(crate) async fn complete(&self, sequence: u64) {
+        // If the term has ended, the next coordinator sends the markers again.
+        self.ask(Request::MarkersWritten { sequence }).await;
+    }
+
+    /// A shard that is loading keeps the request in its queue.
+    async fn ask(&self, request: Request) -> Option<Result<Reply, ErrorCode>> {
+        let commands = self.shard.upgrade()?.commands.clone();
+        let (respond, response) = oneshot::channel();
+        let command = Command::Ask(Box::new(request), respond, None);
+        commands.send(command).await.ok()?;
+        drop(commands);
+        response.await.ok()
+    }
+}

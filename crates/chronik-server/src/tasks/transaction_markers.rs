@@ -1,0 +1,228 @@
+//! Writes the markers of the transactions that this node's coordinator has prepared.
+//!
+//! ```text
+//! shard ─ prepare record committed ─► MarkerQueue ─ batch per leader ─► Broker::write_markers
+//!   ▲                                                                          │
+//!   └───────────────────── every partition has its marker ◄────────────────────┘
+//! ```
+//!
+//! Keeps I8: a marker is given up only if its partition was deleted, or if a newer coordinator or
+//! producer epoch has taken over. Absent: batching and backoff, which are the queue's.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_coordinator::transaction::{
+    Destination, EndCause, MarkerBatch, MarkerKey, MarkerQueue, PreparedTransaction,
+};
+use chronik_types::{ErrorCode, NodeId, TopicPartition, TransactionMarker, TransactionResult};
+use tokio::task::JoinSet;
+
+use crate::broker::Broker;
+use crate::coordinator::MarkerSource;
+
+/// The result of something that the sender waits for.
+enum Event {
+    /// The next prepared transactions of a source; `None` if it has ended.
+    Prepared(u64, Option<Vec<PreparedTransaction>>),
+    Sent(MarkerBatch, Vec<ErrorCode>),
+    Completed,
+}
+
+struct MarkerSender {
+    node: Arc<Broker>,
+    queue: MarkerQueue,
+    /// The shards that this node serves, by the number that [`MarkerKey`] has for them.
+    sources: BTreeMap<u64, MarkerSource>,
+    last_source: u64,
+    events: JoinSet<Event>,
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: Arc<Broker>) {
+    let (mut images, clock) = (node.image.clone(), node.env.clock.clone());
+    let mut sender = MarkerSender {
+        node,
+        queue: MarkerQueue::default(),
+        sources: BTreeMap::new(),
+        last_source: 0,
+        events: JoinSet::new(),
+    };
+    sender.follow_metadata();
+    loop {
+        sender.dispatch();
+        let retry = sender.queue.next_deadline();
+        tokio::select! {
+            biased;
+            changed = images.changed() => match changed {
+                Ok(()) => sender.follow_metadata(),
+                // The node is ending.
+                Err(_) => std::future::pending::<()>().await,
+            },
+            Some(joined) = sender.events.join_next() => match joined {
+                Ok(event) => sender.handle(event),
+                Err(error) => assert!(error.is_cancelled(), "a marker task failed: {error}"),
+            },
+            () = clock.sleep_until(retry.unwrap_or_default()), if retry.is_some() => {}
+        }
+    }
+}
+
+impl MarkerSender {
+    /// The coordinator has applied a change before its image is published, so its shards are current.
+    fn follow_metadata(&mut self) {
+        let served = self.node.transactions.marker_sources();
+        self.sources.retain(|number, source| {
+            let is_served = served.contains(source);
+            if !is_served {
+                self.queue.cancel(*number);
+            }
+            is_served
+        });
+        for source in served {
+            if !self.sources.values().any(|known| *known == source) {
+                self.last_source += 1;
+                self.sources.insert(self.last_source, source.clone());
+                self.take_prepared(self.last_source, source, 0);
+            }
+        }
+        self.queue.metadata_changed();
+    }
+
+    fn take_prepared(&mut self, number: u64, source: MarkerSource, after: u64) {
+        self.events
+            .spawn(async move { Event::Prepared(number, source.take(after).await) });
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Prepared(number, Some(transactions)) => self.add(number, transactions),
+            Event::Prepared(number, None) => self.queue.cancel(number),
+            Event::Sent(batch, codes) => {
+                let retries = self.queue.finish(self.node.env.clock.now(), batch, &codes);
+                let metrics = &self.node.transactions.metrics;
+                metrics.marker_retries.inc_by(retries as u64);
+            }
+            Event::Completed => {}
+        }
+    }
+
+    fn add(&mut self, number: u64, transactions: Vec<PreparedTransaction>) {
+        let (Some(source), Some(last)) = (self.sources.get(&number), transactions.last()) else {
+            return;
+        };
+        let coordinator_epoch = source.coordinator_epoch.get();
+        self.take_prepared(number, source.clone(), last.sequence);
+        for transaction in transactions {
+            self.report(&transaction);
+            let key = MarkerKey {
+                source: number,
+                sequence: transaction.sequence,
+            };
+            let marker = TransactionMarker {
+                producer_id: transaction.producer.id,
+                producer_epoch: transaction.producer.epoch,
+                coordinator_epoch,
+                result: transaction.result,
+                version: transaction.version,
+            };
+            self.queue.add(key, marker, transaction.partitions);
+        }
+    }
+
+    /// Counts and logs a transaction's result, now that it is durable.
+    fn report(&self, transaction: &PreparedTransaction) {
+        let metrics = &self.node.transactions.metrics;
+        let transactional_id = transaction.transactional_id.as_str();
+        let (producer_id, partitions) = (transaction.producer.id, transaction.partitions.len());
+        match transaction.cause {
+            // The coordinator that prepared it has counted it.
+            EndCause::Loaded => return,
+            EndCause::Requested => {}
+            EndCause::TimedOut => {
+                metrics.timeouts.inc();
+                tracing::warn!(event = "transaction_timed_out", transactional_id, %producer_id, partitions, "aborted a transaction that was open for longer than its transaction.timeout.ms");
+            }
+            EndCause::Fenced => {
+                tracing::info!(event = "transaction_fenced", transactional_id, %producer_id, partitions, "aborted an open transaction because its transactional id was initialized again");
+            }
+        }
+        match transaction.result {
+            TransactionResult::Commit => metrics.commits.inc(),
+            TransactionResult::Abort => metrics.aborts.inc(),
+        };
+    }
+
+    /// Starts what the queue has ready.
+    fn dispatch(&mut self) {
+        let (image, now) = (self.node.image(), self.node.env.clock.now());
+        for batch in self.queue.take_batches(now, |p| route(&image, p)) {
+            let node = Arc::clone(&self.node);
+            self.events.spawn(async move {
+                let codes = match batch.destination() {
+                    Destination::Leader(leader) => send(&node, leader, &batch).await,
+                    Destination::Deleted => confirm_deleted(&node, &batch).await,
+                };
+                Event::Sent(batch, codes)
+            });
+        }
+        for key in self.queue.take_written() {
+            if let Some(source) = self.sources.get(&key.source).cloned() {
+                self.events.spawn(async move {
+                    source.complete(key.sequence).await;
+                    Event::Completed
+                });
+            }
+        }
+        let pending = i64::try_from(self.queue.pending()).unwrap_or(i64::MAX);
+        self.node.transactions.metrics.markers_pending.set(pending);
+    }
+}
+
+fn route(image: &MetadataImage, partition: &TopicPartition) -> Option<Destination> {
+    let topic = image.topic(partition.topic.as_str());
+    match topic.and_then(|topic| topic.partition(partition.partition)) {
+        Some(registration) => registration.leader.map(Destination::Leader),
+        None => Some(Destination::Deleted),
+    }
+}
+
+/// Sends a batch. It is abandoned if the node stops leading all its partitions: a silent node would
+/// otherwise hold the markers until the request times out.
+async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<ErrorCode> {
+    let markers = batch.markers();
+    let mut images = node.image.clone();
+    let deposed = async {
+        let destination = Some(Destination::Leader(leader));
+        let changed = images.wait_for(|image| {
+            let mut partitions = batch.partitions();
+            partitions.all(|partition| route(image, partition) != destination)
+        });
+        changed.await.is_ok()
+    };
+    let codes = tokio::select! {
+        biased;
+        codes = node.write_markers(leader, &markers) => codes.concat(),
+        true = deposed => Vec::new(),
+    };
+    let mut results = batch.partitions().zip(&codes);
+    if let Some((partition, _)) = results.find(|(_, c)| **c == ErrorCode::InvalidProducerEpoch) {
+        tracing::warn!(event = "transaction_marker_refused", %partition, "a partition refused a transaction marker because it has a later epoch of the producer");
+    }
+    codes
+}
+
+/// A partition that this node's metadata lacks may be new, and known to its leader first. It counts as
+/// deleted only behind a read barrier.
+async fn confirm_deleted(node: &Arc<Broker>, batch: &MarkerBatch) -> Vec<ErrorCode> {
+    if !node.wait_for_read_barrier().await {
+        return Vec::new();
+    }
+    let image = node.image();
+    let codes = batch.partitions().map(|p| match route(&image, p) {
+        Some(Destination::Deleted) => ErrorCode::None,
+        Some(Destination::Leader(_)) | None => ErrorCode::NotLeaderOrFollower,
+    });
+    codes.collect()
+}
