@@ -4,17 +4,16 @@
 //! records of a decision only once they were appended, so the state holds nothing that the next
 //! coordinator will not find in the log.
 //! Absent: a way out other than records and answers: whoever does a coordinator's work elsewhere asks
-//! what there is to do, and is answered when there is something. Also absent are transactions in the
-//! log: every record that is committed counts.
+//! what there is to do, and is answered when there is something.
 //!
 //! [`finish`]: CoordinatorShard::finish
 
 use bytes::Bytes;
 use chronik_protocol::Str;
-use chronik_types::{Instant, TopicId};
+use chronik_types::{Instant, ProducerId, TopicId, TransactionResult};
 
 use crate::Now;
-use crate::decision::{AppendFailed, Decision};
+use crate::decision::{AppendFailed, BatchKind, Decision};
 use crate::encoding::ReplayError;
 use crate::reply::{Answer, Ticket};
 
@@ -35,6 +34,24 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Takes over one record of the log. A record that cannot be read changes nothing and is no
     /// reason to stop: log and count it.
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError>;
+
+    /// Replays a record of a transactional batch. A state machine that writes none ignores it.
+    fn replay_transactional(
+        &mut self,
+        _producer: ProducerId,
+        _key: Option<&Bytes>,
+        _value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
+        Ok(())
+    }
+
+    /// Replays the marker that ends a producer's transaction in this log.
+    fn replay_marker(&mut self, _producer: ProducerId, _result: TransactionResult) {}
+
+    /// The kind of batch that the shell appends for a decision.
+    fn batch_kind(_decision: &Decision<Self::FollowUp>) -> BatchKind {
+        BatchKind::Plain
+    }
 
     /// The log has been read, and requests may come.
     fn loaded(&mut self, now: Now);

@@ -3,7 +3,7 @@
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::{OffsetCommitResponse, OffsetDeleteResponse};
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TransactionMarker};
 
 use crate::encoding::Record;
 use crate::group::Replacement;
@@ -19,6 +19,17 @@ pub struct Decision<F> {
     pub records: Vec<Record>,
     /// The shard's own, until the outcome is known.
     pub follow_up: F,
+}
+
+/// The batch that the shell appends for a decision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BatchKind {
+    /// The records, without a producer.
+    Plain,
+    /// The records, as part of this producer's transaction.
+    Transactional(ProducerId, ProducerEpoch),
+    /// A control batch; the decision has no records.
+    Marker(TransactionMarker),
 }
 
 /// What the groups of a shard keep in a decision.
@@ -46,7 +57,11 @@ pub(crate) enum Step {
         group: Str,
         ticket: Ticket,
         response: OffsetCommitResponse,
+        /// The producer in whose transaction they are.
+        producer: Option<(ProducerId, ProducerEpoch)>,
     },
+    /// A transaction ends.
+    Marker(TransactionMarker, Ticket),
     /// Offsets are deleted.
     DeleteOffsets {
         ticket: Ticket,
@@ -78,6 +93,8 @@ pub enum AppendFailed {
     Storage,
     /// The batch is larger than the partition takes.
     TooLarge,
+    /// The partition's producer state rejects a transactional batch or a marker with this code.
+    Rejected(ErrorCode),
     /// Anything else.
     Other,
 }
@@ -91,6 +108,19 @@ impl AppendFailed {
             }
             Self::NotLeader | Self::Storage => ErrorCode::NotCoordinator,
             Self::TooLarge | Self::Other => ErrorCode::UnknownServerError,
+            Self::Rejected(code) => code,
+        }
+    }
+
+    /// The error of a marker: the code that any other partition would return.
+    pub const fn marker_error(self) -> ErrorCode {
+        match self {
+            Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
+            Self::NotEnoughReplicas => ErrorCode::NotEnoughReplicas,
+            Self::TimedOut => ErrorCode::RequestTimedOut,
+            Self::NotLeader => ErrorCode::NotLeaderOrFollower,
+            Self::Storage => ErrorCode::KafkaStorageError,
+            Self::TooLarge | Self::Rejected(_) | Self::Other => self.coordinator_error(),
         }
     }
 
@@ -103,6 +133,7 @@ impl AppendFailed {
             | Self::TimedOut
             | Self::NotLeader
             | Self::Storage
+            | Self::Rejected(_)
             | Self::Other => self.coordinator_error(),
         }
     }

@@ -28,6 +28,7 @@ mod group;
 mod member;
 mod names;
 mod offsets;
+mod pending_offsets;
 mod placement;
 mod reply;
 mod request;
@@ -40,7 +41,7 @@ pub mod transaction;
 use chronik_types::{Instant, Timestamp};
 
 pub use coordinator_shard::CoordinatorShard;
-pub use decision::{AppendFailed, Decision, FollowUp};
+pub use decision::{AppendFailed, BatchKind, Decision, FollowUp};
 pub use encoding::{Record, ReplayError};
 pub use group::{GroupEvent, GroupState};
 pub use offsets::Committed;
@@ -49,7 +50,7 @@ pub use reply::{After, Answer, Reply, Ticket};
 pub use request::{
     Client, CommitPartition, CommitTopic, DeleteTopic, FetchTopic, Heartbeat, JoinGroup,
     LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request,
-    SyncGroup,
+    SyncGroup, TxnOffsetCommit,
 };
 pub use room::GroupMemory;
 pub use settings::Settings;

@@ -8,6 +8,7 @@ use chronik_protocol::generated::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse,
     OffsetDeleteResponse, SyncGroupResponse,
 };
+use chronik_types::ErrorCode;
 
 /// A request that waits for its answer. The shell chooses numbers that do not repeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -27,8 +28,10 @@ pub enum Reply {
     Heartbeat(HeartbeatResponse),
     /// To LeaveGroup.
     LeaveGroup(LeaveGroupResponse),
-    /// To OffsetCommit; names and topic ids as in the request.
+    /// To OffsetCommit and TxnOffsetCommit; names and topic ids as in the request.
     OffsetCommit(OffsetCommitResponse),
+    /// To a marker.
+    WriteMarker(ErrorCode),
     /// To OffsetFetch of one group; names always, topic ids where known.
     OffsetFetch(OffsetFetchResponseGroup),
     /// To OffsetDelete.

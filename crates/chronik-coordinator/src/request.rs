@@ -10,7 +10,9 @@ use chronik_protocol::generated::{
     HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
     OffsetDeleteRequest, SyncGroupRequest,
 };
-use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
+use chronik_types::{
+    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, TransactionMarker, Uuid,
+};
 
 /// A request to the groups of one shard. One that names several groups comes once per shard, with
 /// the groups that hash there.
@@ -26,6 +28,10 @@ pub enum Request {
     LeaveGroup(LeaveGroup),
     /// Commit offsets.
     OffsetCommit(OffsetCommit),
+    /// Commit offsets in a transaction.
+    TxnOffsetCommit(TxnOffsetCommit),
+    /// End a producer's transaction in this shard.
+    WriteMarker(TransactionMarker),
     /// Fetch a group's offsets.
     OffsetFetch(OffsetFetch),
     /// Delete some offsets of a group.
@@ -160,6 +166,17 @@ pub struct OffsetCommit {
     pub topics: Vec<CommitTopic>,
 }
 
+/// TxnOffsetCommit v0-5. The shell has verified that the shard's partition is in the transaction.
+#[derive(Clone, PartialEq, Debug)]
+pub struct TxnOffsetCommit {
+    /// The producer of the transaction.
+    pub producer_id: ProducerId,
+    /// Its epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// The offsets, and from v3 the consumer that read up to them (KIP-447).
+    pub commit: OffsetCommit,
+}
+
 /// A topic's part of a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommitTopic {
@@ -191,7 +208,7 @@ pub struct OffsetFetch {
     pub group: Str,
     /// Which; none for all.
     pub topics: Option<Vec<FetchTopic>>,
-    /// Whether offsets of an open transaction are refused (v7). There are no transactions here.
+    /// Whether a partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT (v7).
     pub require_stable: bool,
 }
 

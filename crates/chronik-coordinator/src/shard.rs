@@ -5,22 +5,26 @@
 //! that could not be stored is taken back. I10 is kept by each group.
 //! Absent: the log itself, and the high watermark that some answers wait for.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, Instant, PartitionId, Timestamp, TopicId};
+use chronik_types::{
+    ErrorCode, Instant, PartitionId, ProducerId, Timestamp, TopicId, TransactionResult,
+};
+use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
 
 use crate::Now;
 use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::{Kind, Timer};
-use crate::decision::{AppendFailed, Decision, FollowUp, Step};
+use crate::decision::{AppendFailed, BatchKind, Decision, FollowUp, Step};
 use crate::encoding::{self, GroupRecord, Record, ReplayError};
 use crate::group::{Group, GroupEvent, GroupState};
 use crate::names::{Names, Seeded};
 use crate::offsets::Committed;
+use crate::pending_offsets::OffsetKey;
 use crate::reply::{After, Answer, Reply, Ticket};
 use crate::request::{Client, Request};
 use crate::settings::Settings;
@@ -29,6 +33,7 @@ use crate::shared::Shared;
 mod admin;
 mod commit;
 mod membership;
+mod transactions;
 
 /// Numbers of a shard, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -43,6 +48,8 @@ pub struct Facts {
     pub stable: usize,
     /// Committed offsets of all groups.
     pub offsets: usize,
+    /// Offsets of open transactions.
+    pub pending_offsets: usize,
     /// Bytes that members and pending ids hold, as charged against `held_bytes_max`.
     pub held_bytes: usize,
 }
@@ -119,6 +126,8 @@ pub struct GroupShard {
     /// Where the group of the last replayed offset stands: the next is often of the same.
     last: usize,
     expunge: VecDeque<Expunge>,
+    /// Jobs whose tombstones would also remove a pending offset of a newer topic of the same name.
+    expunge_after_marker: Vec<Expunge>,
     /// When to try again to expunge.
     expunge_at: Instant,
 }
@@ -141,29 +150,23 @@ impl CoordinatorShard for GroupShard {
             offsets: 0,
             last: 0,
             expunge: VecDeque::new(),
+            expunge_after_marker: Vec::new(),
             expunge_at: Instant::default(),
         }
     }
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
         match encoding::read(key, value)? {
-            GroupRecord::Offset(key, Some(value)) => {
-                let partition = PartitionId::new(key.partition);
-                let committed = Committed::from_value(&value);
-                let at = self.group_or_new(&key.group);
-                let offsets = &mut self.groups[at].offsets;
-                let before = offsets.bytes();
-                let is_new = offsets.set(&mut self.names, &key.topic, partition, committed);
-                self.shared.charge.change(before, offsets.bytes());
-                self.offsets += usize::from(is_new);
-            }
-            GroupRecord::Offset(key, None) => {
-                if let Some(group) = self.groups.get_mut(&key.group) {
-                    let partition = PartitionId::new(key.partition);
-                    let before = group.offsets.bytes();
-                    self.offsets -= usize::from(group.offsets.remove(&key.topic, partition));
-                    self.shared.charge.change(before, group.offsets.bytes());
-                    self.remove_if_gone(&key.group);
+            GroupRecord::Offset(key, value) => {
+                let key = OffsetKey {
+                    group: key.group,
+                    topic: key.topic,
+                    partition: PartitionId::new(key.partition),
+                };
+                self.change_pending(|pending| pending.supersede(&key));
+                match value {
+                    Some(value) => self.set_offset(&key, Committed::from_value(&value)),
+                    None => self.remove_offset(&key),
                 }
             }
             GroupRecord::Group(key, Some(value)) => {
@@ -181,6 +184,33 @@ impl CoordinatorShard for GroupShard {
         Ok(())
     }
 
+    fn replay_transactional(
+        &mut self,
+        producer: ProducerId,
+        key: Option<&Bytes>,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
+        if BrokenVariant::OffsetsVisibleBeforeMarker.is_active() {
+            return self.replay(key, value);
+        }
+        self.add_pending(producer, key, value)
+    }
+
+    fn replay_marker(&mut self, producer: ProducerId, result: TransactionResult) {
+        self.end_pending(producer, result);
+    }
+
+    fn batch_kind(decision: &Decision<FollowUp>) -> BatchKind {
+        match decision.follow_up.step {
+            Step::Commit {
+                producer: Some((id, epoch)),
+                ..
+            } => BatchKind::Transactional(id, epoch),
+            Step::Marker(marker, _) => BatchKind::Marker(marker),
+            _ => BatchKind::Plain,
+        }
+    }
+
     /// Members have a whole session timeout from now.
     fn loaded(&mut self, now: Now) {
         for group in self.groups.values_mut() {
@@ -194,7 +224,12 @@ impl CoordinatorShard for GroupShard {
             Request::SyncGroup(sync) => self.sync(now, &sync, ticket),
             Request::Heartbeat(heartbeat) => self.heartbeat(now, &heartbeat, ticket),
             Request::LeaveGroup(leave) => self.leave(now, &leave, ticket),
-            Request::OffsetCommit(commit) => self.commit(now, commit, ticket),
+            Request::OffsetCommit(commit) => self.commit(now, commit, None, ticket),
+            Request::TxnOffsetCommit(request) => {
+                let producer = (request.producer_id, request.producer_epoch);
+                self.commit(now, request.commit, Some(producer), ticket)
+            }
+            Request::WriteMarker(marker) => Step::Marker(marker, ticket),
             Request::OffsetFetch(fetch) => self.fetch(fetch, ticket),
             Request::OffsetDelete(delete) => self.delete_offsets(now, &delete, ticket),
             Request::DescribeGroups(ids) => self.describe(&ids, ticket),
@@ -247,6 +282,7 @@ impl CoordinatorShard for GroupShard {
         decision: Decision<FollowUp>,
         appended: Result<(), AppendFailed>,
     ) -> Vec<Answer<Reply>> {
+        let kind = Self::batch_kind(&decision);
         let Decision { records, follow_up } = decision;
         let FollowUp {
             mut answers,
@@ -265,7 +301,11 @@ impl CoordinatorShard for GroupShard {
         }
         if appended.is_ok() {
             for record in &records {
-                let replayed = self.replay(Some(&record.key), record.value.as_ref());
+                let (key, value) = (Some(&record.key), record.value.as_ref());
+                let replayed = match kind {
+                    BatchKind::Transactional(id, _) => self.replay_transactional(id, key, value),
+                    BatchKind::Plain | BatchKind::Marker(_) => self.replay(key, value),
+                };
                 debug_assert!(
                     replayed.is_ok(),
                     "a record that this shard wrote must be readable: {replayed:?}"
@@ -286,9 +326,11 @@ impl CoordinatorShard for GroupShard {
     /// Offsets go by the topic's id, or if they do not tell one by when they were committed.
     fn topics_deleted(&mut self, now: Now, topics: &[(Str, TopicId)]) {
         for group in self.groups.values() {
+            let pending = self.shared.pending_offsets.keys_of(&group.id);
+            let pending: BTreeSet<&Str> = pending.map(|key| &key.topic).collect();
             let found = topics
                 .iter()
-                .filter(|(topic, _)| group.offsets.has_topic(topic));
+                .filter(|(topic, _)| group.offsets.has_topic(topic) || pending.contains(topic));
             self.expunge.extend(found.map(|(topic, id)| Expunge {
                 group: group.id.clone(),
                 topic: topic.clone(),
@@ -306,8 +348,16 @@ impl CoordinatorShard for GroupShard {
             .sum();
         assert_eq!(held, self.shared.held_bytes, "bytes held");
         let weight: usize = self.groups.values().map(Group::weight).sum();
+        let pending = &self.shared.pending_offsets;
+        pending.check_invariants();
+        assert!(
+            pending
+                .iter()
+                .all(|(key, _)| self.groups.contains_key(&key.group)),
+            "a pending offset has no group"
+        );
         assert_eq!(
-            weight,
+            weight + pending.bytes(),
             self.shared.charge.bytes(),
             "bytes charged to the budget"
         );
@@ -350,6 +400,7 @@ impl GroupShard {
     pub fn facts(&self) -> Facts {
         let mut facts = Facts {
             offsets: self.offsets,
+            pending_offsets: self.shared.pending_offsets.len(),
             held_bytes: self.shared.held_bytes,
             ..Facts::default()
         };
@@ -435,7 +486,16 @@ impl GroupShard {
                 group,
                 ticket,
                 response,
+                producer: _,
             } => self.finish_commit(now, &group, ticket, response, appended),
+            Step::Marker(marker, ticket) => {
+                if appended.is_ok() {
+                    self.replay_marker(marker.producer_id, marker.result);
+                }
+                let code = appended.map_or_else(AppendFailed::marker_error, |()| ErrorCode::None);
+                let reply = Reply::WriteMarker(code);
+                self.shared.answer(ticket, reply, After::AfterAppended);
+            }
             Step::DeleteOffsets { ticket, response } => {
                 self.finish_delete_offsets(ticket, response, appended);
             }
@@ -455,6 +515,24 @@ impl GroupShard {
                     self.expunge_at = now.instant + RETRY;
                 }
             }
+        }
+    }
+
+    fn set_offset(&mut self, key: &OffsetKey, committed: Committed) {
+        let at = self.group_or_new(&key.group);
+        let offsets = &mut self.groups[at].offsets;
+        let before = offsets.bytes();
+        let is_new = offsets.set(&mut self.names, &key.topic, key.partition, committed);
+        self.shared.charge.change(before, offsets.bytes());
+        self.offsets += usize::from(is_new);
+    }
+
+    fn remove_offset(&mut self, key: &OffsetKey) {
+        if let Some(group) = self.groups.get_mut(&key.group) {
+            let before = group.offsets.bytes();
+            self.offsets -= usize::from(group.offsets.remove(&key.topic, key.partition));
+            self.shared.charge.change(before, group.offsets.bytes());
+            self.remove_if_gone(&key.group);
         }
     }
 
@@ -479,7 +557,7 @@ impl GroupShard {
     /// Forgets a group of which nothing is left, unless a record about it is to be appended.
     fn remove_if_gone(&mut self, id: &Str) {
         let is_gone = self.groups.get(id).is_some_and(Group::is_gone);
-        if is_gone && self.shared.records.is_empty() {
+        if is_gone && self.shared.records.is_empty() && !self.shared.pending_offsets.has_group(id) {
             let group = id.clone();
             self.shared.disarm(&group, Kind::Expiry);
             self.shared.disarm(&group, Kind::Join);

@@ -7,6 +7,7 @@ use chronik_types::Instant;
 
 use crate::deadlines::{Deadlines, Kind, Timer};
 use crate::encoding::Record;
+use crate::pending_offsets::PendingOffsets;
 use crate::reply::{After, Answer, Reply, Ticket};
 use crate::room::Charge;
 use crate::settings::Settings;
@@ -22,6 +23,7 @@ pub(crate) struct Shared {
     pub(crate) held_bytes: usize,
     /// That, and all else that groups hold.
     pub(crate) charge: Charge,
+    pub(crate) pending_offsets: PendingOffsets,
     /// Gathered by the call under way.
     pub(crate) answers: Vec<Answer<Reply>>,
     pub(crate) records: Vec<Record>,
@@ -40,6 +42,7 @@ impl Shared {
             deadlines: Deadlines::default(),
             parked: BTreeMap::new(),
             held_bytes: 0,
+            pending_offsets: PendingOffsets::default(),
             answers: Vec::new(),
             records: Vec::new(),
             record_bytes: 0,

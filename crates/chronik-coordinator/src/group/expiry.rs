@@ -4,6 +4,7 @@
 //! of a stable group of consumers, and of a group that only stores offsets, that long after their
 //! commit; never those of topics that consumers subscribe to. A group with offsets is checked once in
 //! every `offsets.retention.check.interval.ms`, as in Kafka: retention goes by the wall clock, which can jump.
+//! An open transaction keeps its group and the offsets that it may replace (KAFKA-19163).
 
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl Group {
             Some(_) => self.expiry_at = None,
         }
         let expired = self.expired(sh, now);
-        let all = expired.len() == self.offsets.len();
+        let all = expired.len() == self.offsets.len() && !sh.pending_offsets.has_group(&self.id);
         let interval = sh.settings.offsets_retention_check_interval;
         let mut some = 0;
         for (topic, partition) in expired.iter().take(TOMBSTONES_MAX) {
@@ -105,7 +106,7 @@ impl Group {
             }
             for (partition, committed) in self.offsets.of(topic) {
                 let expires = expires(&committed, &base, sh.settings.offsets_retention);
-                if expires <= now.wall {
+                if expires <= now.wall && !sh.pending_offsets.has(&self.id, topic, partition) {
                     expired.push((topic.to_owned(), partition));
                 }
             }

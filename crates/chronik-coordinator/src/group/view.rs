@@ -100,19 +100,36 @@ impl Group {
         if commit.generation.is_none() && self.state == GroupState::Empty {
             return Ok(());
         }
-        // Somebody outside is no member.
-        let member = commit.member.as_deref().unwrap_or_default();
-        self.check_member(member, commit.instance.as_ref())?;
-        if !BrokenVariant::NoGenerationCheck.is_active() {
-            self.check_generation(commit.generation.unwrap_or(-1))?;
-        }
+        self.check_committer(commit)?;
         match self.state {
             GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             GroupState::Empty | GroupState::PreparingRebalance | GroupState::Stable => {
-                self.heard_of(sh, now, member);
+                self.heard_of(sh, now, commit.member.as_deref().unwrap_or_default());
                 Ok(())
             }
         }
+    }
+
+    /// KIP-447: a producer that names a consumer commits only for a member of the current generation.
+    /// Unlike OffsetCommit, this is allowed in every state and does not extend the member's session.
+    pub(crate) fn check_transactional_commit(
+        &self,
+        commit: &OffsetCommit,
+    ) -> Result<(), ErrorCode> {
+        let is_anonymous = commit.member.is_none() && commit.instance.is_none();
+        if commit.generation.is_none() && (is_anonymous || self.state == GroupState::Empty) {
+            return Ok(());
+        }
+        self.check_committer(commit)
+    }
+
+    fn check_committer(&self, commit: &OffsetCommit) -> Result<(), ErrorCode> {
+        let member = commit.member.as_deref().unwrap_or_default();
+        self.check_member(member, commit.instance.as_ref())?;
+        if BrokenVariant::NoGenerationCheck.is_active() {
+            return Ok(());
+        }
+        self.check_generation(commit.generation.unwrap_or(-1))
     }
 
     /// Whether single offsets may be deleted: of consumers also while they run.

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
-use chronik_types::{ErrorCode, TopicId};
+use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 use super::{Expunge, GroupShard};
 use crate::decision::{AppendFailed, Step};
 use crate::group::{GROUP_TYPE, Group, GroupState, TOMBSTONES_MAX};
+use crate::pending_offsets::OffsetKey;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::ListGroups;
 use crate::{Now, encoding, offsets};
@@ -33,6 +34,40 @@ impl GroupShard {
                 }));
             }
         }
+        let pending = self.shared.pending_offsets.iter();
+        let ids =
+            pending.filter_map(|(key, offset)| Some((&key.group, &key.topic, offset.topic_id?)));
+        let unknown: BTreeSet<_> = ids.filter(|(.., id)| !known(*id)).collect();
+        self.expunge
+            .extend(unknown.into_iter().map(|(group, topic, topic_id)| Expunge {
+                group: group.clone(),
+                topic: topic.clone(),
+                topic_id,
+                deleted_at: None,
+            }));
+    }
+
+    /// The partitions that have an offset of the deleted topic: those that a tombstone may remove, and
+    /// those that also have an offset of a newer topic of the same name.
+    fn partitions_to_expunge(
+        &self,
+        group: &Group,
+        job: &Expunge,
+    ) -> (Vec<PartitionId>, Vec<PartitionId>) {
+        let pending = &self.shared.pending_offsets;
+        let committed = group.offsets.of(&job.topic);
+        let committed = committed.filter(|(_, offset)| job.is_of_it(offset));
+        let keys = pending.keys_of(&job.group).filter(|key| {
+            key.topic == job.topic && pending.of_key(key).any(|offset| job.is_of_it(offset))
+        });
+        let found = committed.map(|(partition, _)| partition);
+        let found: BTreeSet<_> = found.chain(keys.map(|key| key.partition)).collect();
+        found.into_iter().partition(|partition| {
+            let key = OffsetKey::new(&job.group, &job.topic, *partition);
+            let committed = group.offsets.get(&job.topic, *partition);
+            committed.is_none_or(|offset| job.is_of_it(&offset))
+                && pending.of_key(&key).all(|offset| job.is_of_it(offset))
+        })
     }
 
     /// Gathers tombstones of deleted topics, if it is time.
@@ -41,11 +76,12 @@ impl GroupShard {
             return None;
         }
         while let Some(job) = self.expunge.front() {
+            let mut is_blocked = false;
             if let Some(group) = self.groups.get(&job.group) {
-                let old = group.offsets.of(&job.topic);
-                let old = old.filter(|(_, c)| job.is_of_it(c));
+                let (old, mixed) = self.partitions_to_expunge(group, job);
+                is_blocked = !mixed.is_empty();
                 let mut keeping = group.keeping_record(now);
-                for (partition, _) in old.take(TOMBSTONES_MAX) {
+                for partition in old.into_iter().take(TOMBSTONES_MAX) {
                     if let Some(record) = keeping.take() {
                         self.shared.record_if_it_fits(record);
                     }
@@ -60,7 +96,8 @@ impl GroupShard {
             if !self.shared.records.is_empty() {
                 return Some(Step::Expunge);
             }
-            self.expunge.pop_front();
+            let job = self.expunge.pop_front();
+            self.expunge_after_marker.extend(job.filter(|_| is_blocked));
         }
         None
     }
@@ -123,7 +160,17 @@ impl GroupShard {
         if group.state != GroupState::Empty {
             return ErrorCode::NonEmptyGroup;
         }
-        for (topic, partition, _) in group.offsets.iter() {
+        let pending = self.shared.pending_offsets.keys_of(id);
+        let pending = pending.filter(|key| !group.offsets.has(&key.topic, key.partition));
+        let pending: Vec<_> = pending.cloned().collect();
+        let pending = pending
+            .iter()
+            .map(|key| (key.topic.as_str(), key.partition));
+        let committed = group
+            .offsets
+            .iter()
+            .map(|(topic, partition, _)| (topic, partition));
+        for (topic, partition) in committed.chain(pending) {
             if self.shared.unwritable {
                 break;
             }

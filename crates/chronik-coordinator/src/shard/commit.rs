@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete. Old clients commit to the group without a name.
+//! OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete. Old clients commit to the group without a name.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,12 +14,16 @@ use chronik_protocol::generated::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use chronik_protocol::generated::{OffsetCommitResponse, OffsetDeleteResponse};
-use chronik_types::{ErrorCode, LeaderEpoch, PartitionId, Timestamp, TopicId, Uuid};
+use chronik_types::{
+    ErrorCode, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
+};
+use chronik_variants::BrokenVariant;
 
 use super::GroupShard;
 use crate::decision::{AppendFailed, Step};
 use crate::group::group_weight;
 use crate::offsets::{self, Committed, GroupOffsets};
+use crate::pending_offsets::pending_weight;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::{
     CommitPartition, CommitTopic, FetchTopic, OffsetCommit, OffsetDelete, OffsetFetch,
@@ -27,8 +31,15 @@ use crate::request::{
 use crate::{Now, encoding};
 
 impl GroupShard {
-    pub(super) fn commit(&mut self, now: Now, commit: OffsetCommit, ticket: Ticket) -> Step {
-        let mut checked = self.check_commit(now, &commit);
+    /// With a `producer`, the offsets are part of its transaction.
+    pub(super) fn commit(
+        &mut self,
+        now: Now,
+        commit: OffsetCommit,
+        producer: Option<(ProducerId, ProducerEpoch)>,
+        ticket: Ticket,
+    ) -> Step {
+        let mut checked = self.check_commit(now, &commit, producer.is_some());
         let expires_at = commit.retention.map(|kept| later(now.wall, kept));
         let topics = commit.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|part| {
@@ -62,13 +73,20 @@ impl GroupShard {
             group: commit.group,
             ticket,
             response,
+            producer,
         }
     }
 
-    fn check_commit(&mut self, now: Now, commit: &OffsetCommit) -> Result<(), ErrorCode> {
+    fn check_commit(
+        &mut self,
+        now: Now,
+        commit: &OffsetCommit,
+        is_transactional: bool,
+    ) -> Result<(), ErrorCode> {
         let settings = &self.shared.settings;
         let asked: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
-        if self.offsets + asked > settings.offsets_max {
+        let pending = self.shared.pending_offsets.len();
+        if self.offsets + pending + asked > settings.offsets_max {
             // Those that are there already may be committed again.
             let group = self.groups.get(&commit.group);
             let new = |t: &CommitTopic| {
@@ -77,15 +95,21 @@ impl GroupShard {
                 parts.filter(|p| !known(p.partition)).count()
             };
             let new: usize = commit.topics.iter().map(new).sum();
-            if self.offsets + new > settings.offsets_max {
+            let reserved = if new > 0 { pending } else { 0 };
+            if self.offsets + reserved + new > settings.offsets_max {
                 return Err(ErrorCode::InvalidCommitOffsetSize);
             }
         }
         if !self.shared.charge.fits(self.growth(commit)) {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
+        // A transaction that replaces existing offsets must still commit when the budget is full.
+        if is_transactional && !self.shared.charge.fits_known(pending_growth(commit)) {
+            return Err(ErrorCode::InvalidCommitOffsetSize);
+        }
         let has_room = self.groups.len() < settings.groups_max;
         match self.groups.get_mut(&commit.group) {
+            Some(group) if is_transactional => group.check_transactional_commit(commit),
             Some(group) => group.check_commit(&mut self.shared, now, commit),
             None if commit.generation.is_none() && has_room => Ok(()),
             None if commit.generation.is_none() => Err(ErrorCode::InvalidCommitOffsetSize),
@@ -175,10 +199,21 @@ impl GroupShard {
             (None, Some(offsets)) => fetch_all(offsets, bytes_max),
             (Some(topics), offsets) => fetch_topics(offsets, topics, bytes_max),
         };
-        let (topics, error) = match fetched {
+        let (mut topics, error) = match fetched {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),
         };
+        let requires_stable =
+            fetch.require_stable && !BrokenVariant::RequireStableIgnored.is_active();
+        if requires_stable
+            && error == ErrorCode::None
+            && self.shared.pending_offsets.has_group(&fetch.group)
+        {
+            self.mark_unstable(&fetch.group, &mut topics);
+            if fetch.topics.is_none() {
+                self.add_unstable(&fetch.group, &mut topics);
+            }
+        }
         let reply = OffsetFetchResponseGroup {
             group_id: fetch.group,
             topics,
@@ -229,7 +264,9 @@ impl GroupShard {
             let mut seen = BTreeSet::new();
             let asked = topic.partitions.iter().filter(|p| seen.insert(**p));
             for partition in asked {
-                let known = group.offsets.has(&topic.name, *partition);
+                let pending = &self.shared.pending_offsets;
+                let known = group.offsets.has(&topic.name, *partition)
+                    || pending.has(&delete.group, &topic.name, *partition);
                 if error == ErrorCode::None && known && !self.shared.unwritable {
                     if let Some(record) = keeping.take() {
                         self.shared.record(record);
@@ -265,6 +302,15 @@ impl GroupShard {
         let reply = Reply::OffsetDelete(response);
         self.shared.answer(ticket, reply, After::AfterAppended);
     }
+}
+
+/// The most memory that the offsets of a commit take while they are pending.
+fn pending_growth(commit: &OffsetCommit) -> usize {
+    let topics = commit.topics.iter().flat_map(|topic| {
+        let parts = topic.partitions.iter();
+        parts.map(|part| pending_weight(&commit.group, &topic.name, part.metadata.len()))
+    });
+    topics.sum()
 }
 
 /// The offsets that are asked for. A partition is answered once for each time its topic is named.

@@ -1,19 +1,23 @@
 //! A shard with a log of its own and a clock that the test moves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_coordinator::{
-    After, Answer, AppendFailed, Client, CommitPartition, CommitTopic, CoordinatorShard, Decision,
-    FetchTopic, FollowUp, GroupShard, GroupView, Heartbeat, JoinGroup, LeaveGroup, Leaver, Now,
-    OffsetCommit, OffsetFetch, Protocol, Record, Reply, Request, Settings, SyncGroup, Ticket,
+    After, Answer, AppendFailed, BatchKind, Client, CommitPartition, CommitTopic, CoordinatorShard,
+    Decision, FetchTopic, FollowUp, GroupShard, GroupView, Heartbeat, JoinGroup, LeaveGroup,
+    Leaver, Now, OffsetCommit, OffsetFetch, Protocol, Record, Reply, Request, Settings, SyncGroup,
+    Ticket, TxnOffsetCommit,
 };
 use chronik_protocol::generated::{
     JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, SyncGroupResponse,
 };
 use chronik_protocol::{BatchBuilder, Codec, Str};
-use chronik_types::{ErrorCode, Instant, Offset, PartitionId, Timestamp, Uuid};
+use chronik_types::{
+    ErrorCode, Instant, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp,
+    TransactionMarker, TransactionResult, TransactionVersion, Uuid,
+};
 
 /// The wall clock's start, so that it differs from the monotonic one.
 const WALL_START: i64 = 1_700_000_000_000;
@@ -25,6 +29,8 @@ pub(crate) struct Bench {
     /// How far the wall clock has jumped ahead.
     pub(crate) wall_jump: Duration,
     pub(crate) log: Vec<Record>,
+    /// The entries of `log` that are transactional or markers, by index. A marker has an empty record.
+    kinds: BTreeMap<usize, BatchKind>,
     /// Bytes of the largest batch that was appended.
     pub(crate) largest_batch: usize,
     /// What the next appends end with, until it is taken away.
@@ -120,6 +126,7 @@ impl Bench {
             now_ms: 1_000,
             wall_jump: Duration::ZERO,
             log: Vec::new(),
+            kinds: BTreeMap::new(),
             largest_batch: 0,
             fail: None,
             tickets: 0,
@@ -147,7 +154,11 @@ impl Bench {
     }
 
     fn finish(&mut self, decision: Decision<FollowUp>) {
-        let records = decision.records.clone();
+        let (mut records, kind) = (decision.records.clone(), GroupShard::batch_kind(&decision));
+        if let BatchKind::Marker(_) = kind {
+            let (key, value) = (Bytes::new(), None);
+            records.push(Record { key, value });
+        }
         let outcome = match self.fail {
             Some(failed) if !records.is_empty() => Err(failed),
             _ => Ok(()),
@@ -159,6 +170,10 @@ impl Bench {
                 batch.push(0, Some(key), value.as_deref(), &[]).unwrap();
             }
             self.largest_batch = self.largest_batch.max(batch.build().unwrap().len());
+            if kind != BatchKind::Plain {
+                let indexes = self.log.len()..self.log.len() + records.len();
+                self.kinds.extend(indexes.map(|index| (index, kind)));
+            }
             self.log.extend(records);
         }
         self.take(answers);
@@ -195,14 +210,54 @@ impl Bench {
 
     /// The coordinator is another, which has only the log. Who waited is told.
     pub(crate) fn restart(&mut self) {
+        let mut next = GroupShard::new(self.settings.clone());
         let shard = std::mem::replace(&mut self.shard, GroupShard::new(self.settings.clone()));
         self.take(shard.unload());
-        for record in &self.log {
-            let replayed = self.shard.replay(Some(&record.key), record.value.as_ref());
-            replayed.unwrap();
-        }
+        self.replay(&mut next, 0..self.log.len());
+        self.shard = next;
         self.shard.loaded(self.now());
         self.shard.check_invariants();
+    }
+
+    fn kind(&self, index: usize) -> BatchKind {
+        self.kinds.get(&index).copied().unwrap_or(BatchKind::Plain)
+    }
+
+    /// Replays these entries of the log.
+    pub(crate) fn replay(&self, shard: &mut GroupShard, indexes: impl IntoIterator<Item = usize>) {
+        for index in indexes {
+            let (key, value) = (Some(&self.log[index].key), self.log[index].value.as_ref());
+            match self.kind(index) {
+                BatchKind::Plain => shard.replay(key, value).unwrap(),
+                BatchKind::Transactional(id, _) => {
+                    shard.replay_transactional(id, key, value).unwrap()
+                }
+                BatchKind::Marker(marker) => shard.replay_marker(marker.producer_id, marker.result),
+            }
+        }
+    }
+
+    /// The entries that compaction keeps: markers, open transactions, and the last committed record of
+    /// each key.
+    pub(crate) fn compacted(&self) -> Vec<usize> {
+        let (mut results, mut keys, mut kept) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        for (index, record) in self.log.iter().enumerate().rev() {
+            let is_kept = match self.kind(index) {
+                BatchKind::Plain => keys.insert(&record.key),
+                BatchKind::Transactional(id, _) => match results.get(&id) {
+                    Some(TransactionResult::Commit) => keys.insert(&record.key),
+                    Some(TransactionResult::Abort) => false,
+                    None => true,
+                },
+                BatchKind::Marker(marker) => {
+                    results.insert(marker.producer_id, marker.result);
+                    true
+                }
+            };
+            kept.extend(is_kept.then_some(index));
+        }
+        kept.reverse();
+        kept
     }
 
     pub(crate) fn restart_with(&mut self, settings: Settings) {
@@ -363,6 +418,58 @@ impl Bench {
             Reply::OffsetCommit(reply) => reply,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Commits in a producer's transaction, and gives the error of the first partition.
+    pub(crate) fn commit_in(&mut self, producer: i64, commit: OffsetCommit) -> ErrorCode {
+        let ticket = self.ask(Request::TxnOffsetCommit(TxnOffsetCommit {
+            producer_id: ProducerId::new(producer),
+            producer_epoch: ProducerEpoch::new(0),
+            commit,
+        }));
+        match self.reply(ticket) {
+            Reply::OffsetCommit(reply) => error(reply.topics[0].partitions[0].error_code),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Writes the marker of a producer's transaction.
+    pub(crate) fn end(&mut self, producer: i64, result: TransactionResult) -> ErrorCode {
+        let ticket = self.ask(Request::WriteMarker(TransactionMarker {
+            producer_id: ProducerId::new(producer),
+            producer_epoch: ProducerEpoch::new(0),
+            coordinator_epoch: 0,
+            result,
+            version: TransactionVersion::V1,
+        }));
+        assert_eq!(self.after(ticket), After::AfterAppended);
+        match self.reply(ticket) {
+            Reply::WriteMarker(code) => code,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// All offsets of a group by topic and partition: the offset, or the error.
+    pub(crate) fn fetch_all(
+        &mut self,
+        group: &str,
+        require_stable: bool,
+    ) -> Vec<Result<i64, ErrorCode>> {
+        let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
+            group: group.into(),
+            topics: None,
+            require_stable,
+        }));
+        assert_eq!(self.after(ticket), After::AfterAppended);
+        let Reply::OffsetFetch(reply) = self.reply(ticket) else {
+            panic!("another reply");
+        };
+        let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
+        let results = partitions.map(|partition| match error(partition.error_code) {
+            ErrorCode::None => Ok(partition.committed_offset),
+            code => Err(code),
+        });
+        results.collect()
     }
 
     /// A committed offset as OffsetFetch says it.

@@ -10,3 +10,4 @@ mod retention;
 mod static_members;
 mod storing;
 mod syncing;
+mod transactions;

@@ -3,7 +3,8 @@
 //! I9: what is committed is what was accepted, also by a shard that only replays the log; who is
 //! not in the generation commits nothing. I10: all members of a generation are told the same
 //! protocol and leader, an assignment has one owner, and comes from one SyncGroup of the leader.
-//! And nobody waits for ever.
+//! Of the committed records of an offset the last in the log counts, also after compaction. Every
+//! request gets a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use chronik_coordinator::{
     LeaveGroup, Leaver, OffsetCommit, Reply, Request, Settings, SyncGroup, Ticket,
 };
 use chronik_protocol::Str;
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, TransactionResult};
 use proptest::prelude::*;
 
 use crate::bench::{Bench, commit, consumer, error, protocol, seconds};
@@ -49,6 +50,15 @@ enum Op {
     CommitFromOutside {
         group: usize,
         partition: i32,
+    },
+    CommitInTransaction {
+        producer: i64,
+        group: usize,
+        partition: i32,
+    },
+    EndTransaction {
+        producer: i64,
+        commits: bool,
     },
     Cancel {
         client: usize,
@@ -90,6 +100,11 @@ fn op() -> impl Strategy<Value = Op> {
             }),
         1 => (0..GROUPS.len(), 0..3)
             .prop_map(|(group, partition)| Op::CommitFromOutside { group, partition }),
+        5 => (0..3_i64, 0..GROUPS.len(), 0..3).prop_map(|(producer, group, partition)| {
+            Op::CommitInTransaction { producer, group, partition }
+        }),
+        3 => (0..3_i64, any::<bool>())
+            .prop_map(|(producer, commits)| Op::EndTransaction { producer, commits }),
         1 => client.clone().prop_map(|client| Op::Cancel { client }),
         1 => client.prop_map(|client| Op::Crash { client }),
         4 => prop_oneof![4 => 0..8_u64, 1 => 8..100_u64].prop_map(|seconds| Op::Pass { seconds }),
@@ -118,6 +133,8 @@ struct World {
     clients: Vec<Client>,
     /// Accepted commits: (group, partition).
     committed: BTreeMap<(usize, i32), i64>,
+    /// The offsets of open transactions: (producer, group, partition). Offsets increase with the log.
+    pending: BTreeMap<(i64, usize, i32), i64>,
     /// What members were told: protocol and leader. Without those of static members that took
     /// over, who may be shown an old leader.
     told: BTreeMap<Generation, (Option<Str>, Str)>,
@@ -155,6 +172,7 @@ impl World {
             mirrored: 0,
             clients: vec![Client::default(); CLIENTS],
             committed: BTreeMap::new(),
+            pending: BTreeMap::new(),
             told: BTreeMap::new(),
             assigned: BTreeMap::new(),
             lives: [0; GROUPS.len()],
@@ -199,6 +217,12 @@ impl World {
                     empty,
                 );
             }
+            Op::CommitInTransaction {
+                producer,
+                group,
+                partition,
+            } => self.commit_in(producer, group, partition),
+            Op::EndTransaction { producer, commits } => self.end_transaction(producer, commits),
             Op::Cancel { client } => {
                 let client = &mut self.clients[client];
                 for ticket in [client.join.take(), client.sync.take()]
@@ -370,6 +394,33 @@ impl World {
         }
     }
 
+    fn commit_in(&mut self, producer: i64, group: usize, partition: i32) {
+        let offset = self.next();
+        let request = OffsetCommit {
+            group: GROUPS[group].into(),
+            ..commit("t", partition, offset)
+        };
+        let is_accepted = self.bench.commit_in(producer, request) == ErrorCode::None;
+        assert_eq!(is_accepted, self.bench.fail.is_none());
+        if is_accepted {
+            self.pending.insert((producer, group, partition), offset);
+        }
+    }
+
+    fn end_transaction(&mut self, producer: i64, commits: bool) {
+        let result = TransactionResult::from_committed(commits);
+        if self.bench.end(producer, result) != ErrorCode::None {
+            return;
+        }
+        self.pending.retain(|&(writer, group, partition), offset| {
+            if writer == producer && commits {
+                let committed = self.committed.entry((group, partition)).or_default();
+                *committed = (*offset).max(*committed);
+            }
+            writer != producer
+        });
+    }
+
     fn delete(&mut self, group: usize) {
         let ticket = self
             .bench
@@ -379,6 +430,7 @@ impl World {
         };
         if results[0].error_code == 0 {
             self.committed.retain(|(of, _), _| *of != group);
+            self.pending.retain(|(_, of, _), _| *of != group);
         }
     }
 
@@ -459,21 +511,37 @@ impl World {
     }
 
     fn check(&mut self) {
-        for record in &self.bench.log[self.mirrored..] {
-            let replayed = self.mirror.replay(Some(&record.key), record.value.as_ref());
-            replayed.unwrap();
-        }
+        let appended = self.mirrored..self.bench.log.len();
+        self.bench.replay(&mut self.mirror, appended);
         self.mirrored = self.bench.log.len();
         for group in 0..GROUPS.len() {
-            self.check_offsets(group);
+            self.check_offsets(group, &[&self.bench.shard, &self.mirror]);
+            self.check_stable_offsets(group);
             self.check_owners(group);
         }
     }
 
-    fn check_offsets(&self, group: usize) {
+    /// `require_stable` returns an offset only if no open transaction can replace it.
+    fn check_stable_offsets(&mut self, group: usize) {
+        let expected = (0..3).filter_map(|partition| {
+            let committed = self.committed.get(&(group, partition));
+            let mut pending = self.pending.iter();
+            let is_unstable = pending.any(|(&(_, of, p), offset)| {
+                (of, p) == (group, partition) && Some(offset) > committed
+            });
+            match is_unstable {
+                true => Some(Err(ErrorCode::UnstableOffsetCommit)),
+                false => committed.copied().map(Ok),
+            }
+        });
+        let expected: Vec<_> = expected.collect();
+        assert_eq!(self.bench.fetch_all(GROUPS[group], true), expected);
+    }
+
+    fn check_offsets(&self, group: usize, shards: &[&GroupShard]) {
         let accepted = self.committed.range((group, i32::MIN)..=(group, i32::MAX));
         let accepted: Vec<_> = accepted.map(|((_, p), offset)| (*p, *offset)).collect();
-        for shard in [&self.bench.shard, &self.mirror] {
+        for shard in shards {
             let view = shard.group(GROUPS[group], usize::MAX);
             let offsets = view.map(|v| v.offsets).unwrap_or_default();
             let offsets = offsets.iter().map(|(_, p, c)| (p.get(), c.offset.get()));
@@ -526,6 +594,11 @@ impl World {
         let members: usize = shard.sizes().map(|(_, _, members)| members).sum();
         assert_eq!((members, shard.facts().held_bytes), (0, 0));
         self.check();
+        let mut compacted = GroupShard::new(Settings::default());
+        self.bench.replay(&mut compacted, self.bench.compacted());
+        for group in 0..GROUPS.len() {
+            self.check_offsets(group, &[&compacted]);
+        }
     }
 }
 
