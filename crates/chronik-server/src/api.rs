@@ -48,6 +48,7 @@ mod throttle_time;
 mod transactions;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -100,6 +101,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<transactions::add_partitions_to_txn::AddPartitionsToTxn>(),
     Api::of::<transactions::add_offsets_to_txn::AddOffsetsToTxn>(),
     Api::of::<transactions::end_txn::EndTxn>(),
+    Api::of::<write_txn_markers::WriteTxnMarkers>(),
+    Api::of::<groups::txn_offset_commit::TxnOffsetCommit>(),
     Api::of::<security::describe_acls::DescribeAcls>(),
     Api::of::<security::create_acls::CreateAcls>(),
     Api::of::<security::delete_acls::DeleteAcls>(),

@@ -8,8 +8,7 @@
 //! loading says so.
 //!
 //! What it coordinates is the state machine's to know (`served_shard`); `groups` has that of groups.
-//! Absent: transactions in these logs. A state machine is told neither who wrote a record nor how a
-//! transaction ended.
+//! A state machine may write transactional batches and markers, and replays them in the order of the log.
 
 mod groups;
 mod load;
@@ -28,6 +27,7 @@ use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::partition_of;
 use chronik_io::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use chronik_io::{Env, task};
+use chronik_log::VerificationGuard;
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -108,8 +108,19 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         request: S::Request,
         memory: Option<RequestReservation>,
     ) -> Result<S::Reply, ErrorCode> {
+        self.ask_verified(partition, request, memory, None).await
+    }
+
+    /// As [`Self::ask`], with the guard under which the request's records may open a transaction.
+    async fn ask_verified(
+        &self,
+        partition: PartitionId,
+        request: S::Request,
+        memory: Option<RequestReservation>,
+        guard: Option<VerificationGuard>,
+    ) -> Result<S::Reply, ErrorCode> {
         let (reply, answer) = oneshot::channel();
-        let asked = Command::Ask(Box::new(request), reply, memory);
+        let asked = Command::Ask(Box::new(request), reply, memory, guard);
         self.send(partition, asked).await?;
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }

@@ -305,6 +305,7 @@ impl Node {
                 sessions: Arc::clone(&sessions),
                 replicas: Arc::clone(&replicas),
                 peers: Arc::clone(&broker.peers),
+                broker: Arc::clone(&broker),
             };
             tasks.spawn("peer listener", listener::peer::accept(services, listener));
         }

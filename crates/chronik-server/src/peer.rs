@@ -35,15 +35,21 @@ pub(crate) enum Channel {
     Control,
     /// Partitions that the caller copies.
     Replication,
+    /// Partition leaders that check a transaction with its coordinator.
+    Verification,
+    /// Transaction markers. A check may wait for a marker, so they share no connection.
+    Markers,
 }
 
 impl Channel {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 7] = [
         Self::Heartbeat,
         Self::Append,
         Self::Snapshot,
         Self::Control,
         Self::Replication,
+        Self::Verification,
+        Self::Markers,
     ];
 
     const fn code(self) -> u8 {
@@ -53,7 +59,14 @@ impl Channel {
             Self::Snapshot => 2,
             Self::Control => 3,
             Self::Replication => 4,
+            Self::Verification => 5,
+            Self::Markers => 6,
         }
+    }
+
+    /// Whether its requests are served concurrently, so that responses come in any order.
+    pub(crate) const fn is_concurrent(self) -> bool {
+        matches!(self, Self::Control | Self::Verification | Self::Markers)
     }
 
     pub(crate) fn from_code(code: u8) -> Option<Self> {
@@ -98,6 +111,10 @@ pub(crate) enum PeerApiKey {
     NodeReport,
     /// A range of a partition, for the repair of a corrupt segment.
     RangeFetch,
+    /// Verifies that partitions are in a transaction, or adds them.
+    CheckPartitions,
+    /// Transaction markers for partitions that the node leads.
+    WriteMarkers,
 }
 
 impl PeerApiKey {
@@ -117,10 +134,12 @@ impl PeerApiKey {
             Self::DescribeQuorum => 10_110,
             Self::NodeReport => 10_120,
             Self::RangeFetch => 10_130,
+            Self::CheckPartitions => 10_150,
+            Self::WriteMarkers => 10_151,
         }
     }
 
-    const OWN: [Self; 11] = [
+    const OWN: [Self; 13] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -132,6 +151,8 @@ impl PeerApiKey {
         Self::DescribeQuorum,
         Self::NodeReport,
         Self::RangeFetch,
+        Self::CheckPartitions,
+        Self::WriteMarkers,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

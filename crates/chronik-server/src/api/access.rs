@@ -98,9 +98,11 @@ impl Needs {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
         let operation = self.cluster.or(self.groups).or(self.topics);
         // RecoverQuorum is sent when there is no quorum to ask.
-        api_key == ApiKey::CreateDelegationToken
-            || (api_key != ApiKey::RecoverQuorum
-                && matches!(operation, Some(Alter | AlterConfigs | Create | Delete)))
+        matches!(
+            api_key,
+            ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers
+        ) || (api_key != ApiKey::RecoverQuorum
+            && matches!(operation, Some(Alter | AlterConfigs | Create | Delete)))
     }
 }
 

@@ -47,10 +47,10 @@ with_field! {
     DescribeClientQuotasResponse AlterClientQuotasResponse DescribeUserScramCredentialsResponse
     AlterUserScramCredentialsResponse UpdateFeaturesResponse DescribeClusterResponse
     DescribeProducersResponse UnregisterBrokerResponse ListConfigResourcesResponse
-    DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
+    DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse TxnOffsetCommitResponse
 }
 
 without_field! {
     SaslHandshakeResponse SaslAuthenticateResponse DescribeQuorumResponse OperateClusterResponse
-    DescribeOperationsResponse RecoverQuorumResponse
+    DescribeOperationsResponse RecoverQuorumResponse WriteTxnMarkersResponse
 }

@@ -7,13 +7,17 @@ mod report;
 use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
-use chronik_coordinator::{GroupEvent, GroupMemory, GroupShard, Reply, Request, Settings};
+use chronik_coordinator::{
+    GroupEvent, GroupMemory, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
+};
 use chronik_io::Env;
+use chronik_log::{TransactionalWrite, VerificationGuard};
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, PartitionId};
+use chronik_types::{ErrorCode, PartitionId, TransactionMarker};
 
 use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
+use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
 use crate::settings::NodeConfig;
@@ -82,6 +86,55 @@ impl GroupCoordinator {
         request: Request,
     ) -> Result<Reply, ErrorCode> {
         self.runtime.ask(partition, request, None).await
+    }
+
+    /// Takes the guard for a producer's offsets in a shard; `None` if its transaction is open there.
+    pub(crate) fn begin_verification(
+        &self,
+        image: &MetadataImage,
+        shard: PartitionId,
+        write: TransactionalWrite,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        let topic = image.topic(CONSUMER_OFFSETS);
+        let partition = topic.and_then(|topic| self.runtime.replicas.get(topic.id, shard).ok());
+        let guard = partition
+            .ok_or(ErrorCode::NotCoordinator)?
+            .begin_verification(write);
+        guard.map_err(|error| failed(&error).coordinator_error())
+    }
+
+    /// Writes offsets in a transaction, with the guard from [`Self::begin_verification`].
+    pub(crate) async fn commit_in_transaction(
+        &self,
+        shard: PartitionId,
+        commit: TxnOffsetCommit,
+        guard: Option<VerificationGuard>,
+    ) -> Result<Reply, ErrorCode> {
+        let request = Request::TxnOffsetCommit(commit);
+        self.runtime.ask_verified(shard, request, None, guard).await
+    }
+
+    /// Appends a marker to a partition of `__consumer_offsets` and ends the producer's pending offsets.
+    /// Returns once it is replicated, with the code that another partition would give.
+    pub(crate) async fn write_marker(
+        &self,
+        image: &MetadataImage,
+        partition: PartitionId,
+        marker: TransactionMarker,
+    ) -> ErrorCode {
+        let topic = image.topic(CONSUMER_OFFSETS);
+        if topic.and_then(|topic| topic.partition(partition)).is_none() {
+            return ErrorCode::UnknownTopicOrPartition;
+        }
+        match self
+            .ask_shard(partition, Request::WriteMarker(marker))
+            .await
+        {
+            Ok(Reply::WriteMarker(code)) => code,
+            Ok(other) => unreachable!("unexpected response to a marker: {other:?}"),
+            Err(ErrorCode::CoordinatorNotAvailable) => ErrorCode::RequestTimedOut,
+            Err(_) => ErrorCode::NotLeaderOrFollower,
+        }
     }
 
     /// The shards that this node serves.

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::{Clock, task};
-use chronik_log::{PartitionLog, ReadError};
+use chronik_log::{ControlRecord, PartitionLog, ReadError};
 use chronik_protocol::{BatchIter, RecordIter};
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_types::{LeaderEpoch, Offset, ProducerId};
 use tokio::sync::oneshot;
 
 use super::served_shard::{ServedShard, ShardEvent};
@@ -348,17 +348,27 @@ impl<S: ServedShard> Loaded<S> {
             Ok(records) => records,
             Err(error) => return self.refuse(partition, &error),
         };
-        // Nobody writes these records in transactions, so a marker says nothing of them.
-        if records.header().is_control() {
+        let header = records.header();
+        let (producer, is_transactional) = (
+            ProducerId::new(header.producer_id),
+            header.is_transactional(),
+        );
+        if header.is_control() {
+            // Compaction empties a marker only after all records of its transaction are gone.
+            if let Some(control) = ControlRecord::of_batch(bytes) {
+                self.shard.replay_marker(producer, control.result);
+            }
             return;
         }
         for record in records {
             self.records += 1;
             match record {
                 Ok(record) => {
-                    let replayed = self
-                        .shard
-                        .replay(record.key.as_ref(), record.value.as_ref());
+                    let (key, value) = (record.key.as_ref(), record.value.as_ref());
+                    let replayed = match is_transactional {
+                        true => self.shard.replay_transactional(producer, key, value),
+                        false => self.shard.replay(key, value),
+                    };
                     if let Err(error) = replayed {
                         self.refuse(partition, &error);
                     }

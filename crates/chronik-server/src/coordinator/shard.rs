@@ -15,11 +15,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_coordinator::{After, Answer, AppendFailed, Decision, Now, Record, Ticket};
+use chronik_coordinator::{After, Answer, AppendFailed, BatchKind, Decision, Now, Record, Ticket};
 use chronik_io::Env;
-use chronik_log::{AppendAsLeader, AppendError};
-use chronik_protocol::{BatchBuilder, Codec, Str};
+use chronik_log::{AppendAsLeader, AppendError, Appended, PartitionLog, VerificationGuard};
+use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, Str};
 use chronik_replication::{Acks, AppendRefused};
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, TopicId};
 use chronik_variants::BrokenVariant;
@@ -46,11 +47,13 @@ type Respond<R> = oneshot::Sender<Result<R, ErrorCode>>;
 
 /// What the task is asked.
 pub(super) enum Command<S: ServedShard> {
-    /// A client's request, with what it takes of the budget until the shard has taken it over.
+    /// A client's request, with what it takes of the budget until the shard has taken it over, and
+    /// the guard of its transaction if it opens one.
     Ask(
         Box<S::Request>,
         Respond<S::Reply>,
         Option<RequestReservation>,
+        Option<VerificationGuard>,
     ),
     /// Topics that are no more.
     TopicsDeleted(Vec<(Str, TopicId)>),
@@ -218,13 +221,13 @@ impl<S: ServedShard> Serving<S> {
     fn obey(&mut self, command: Command<S>) {
         let now = self.now();
         match command {
-            Command::Ask(request, respond, memory) => {
+            Command::Ask(request, respond, memory, guard) => {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket += 1;
                 self.asked.insert(ticket, respond);
                 let decision = self.shard.handle(now, *request, ticket);
                 drop(memory);
-                self.carry_out(now, decision);
+                self.carry_out(now, decision, guard);
             }
             Command::TopicsDeleted(topics) => {
                 self.shard.topics_deleted(now, &topics);
@@ -245,17 +248,24 @@ impl<S: ServedShard> Serving<S> {
         let now = self.now();
         for _ in 0..DUE_IN_A_ROW {
             match self.shard.due(now) {
-                Some(decision) => self.carry_out(now, decision),
+                Some(decision) => self.carry_out(now, decision, None),
                 None => return,
             }
         }
     }
 
     /// Appends what was decided, and lets it happen.
-    fn carry_out(&mut self, now: Now, decision: Decision<S::FollowUp>) {
-        let appended = self.append(now, &decision.records);
+    fn carry_out(
+        &mut self,
+        now: Now,
+        decision: Decision<S::FollowUp>,
+        guard: Option<VerificationGuard>,
+    ) {
+        let appended = self.append(now, &decision, guard);
         let (outcome, committed) = match appended {
             Ok(committed) => (Ok(()), committed),
+            // A fenced producer or coordinator is no fault of this node.
+            Err(rejected @ AppendFailed::Rejected(_)) => (Err(rejected), None),
             Err(failed) => {
                 let event = ShardEvent::AppendFailed { reason: failed };
                 S::log_event(self.partition.partition, event);
@@ -277,50 +287,65 @@ impl<S: ServedShard> Serving<S> {
     }
 
     /// `Ok(None)`: there was nothing to append, or it is committed already.
-    fn append(&self, now: Now, records: &[Record]) -> Result<Option<Committed>, AppendFailed> {
-        if records.is_empty() {
-            return Ok(None);
-        }
-        let mut builder = BatchBuilder::new(Codec::None);
-        for record in records {
-            builder
-                .push(
-                    now.wall.as_millis(),
-                    Some(&record.key),
-                    record.value.as_deref(),
-                    &[],
-                )
-                .map_err(|_| AppendFailed::TooLarge)?;
-        }
-        let batch = builder.build().map_err(|_| AppendFailed::TooLarge)?;
+    fn append(
+        &self,
+        now: Now,
+        decision: &Decision<S::FollowUp>,
+        guard: Option<VerificationGuard>,
+    ) -> Result<Option<Committed>, AppendFailed> {
+        let (records, builder) = (&decision.records, BatchBuilder::new(Codec::None));
+        let builder = match S::batch_kind(decision) {
+            BatchKind::Marker(marker) => {
+                return self
+                    .append_with(1, |log, epoch| log.append_marker(now.wall, epoch, &marker));
+            }
+            _ if records.is_empty() => return Ok(None),
+            BatchKind::Plain => builder,
+            BatchKind::Transactional(id, epoch) => {
+                builder.transactional().producer(ProducerStamp {
+                    producer_id: id.get(),
+                    producer_epoch: epoch.get(),
+                    base_sequence: -1,
+                })
+            }
+        };
+        let batch = build(builder, now, records).ok_or(AppendFailed::TooLarge)?;
         if batch.len() > self.partition.rules().max_message_bytes {
             return Err(AppendFailed::TooLarge);
         }
+        self.append_with(records.len(), |log, leader_epoch| {
+            let append = AppendAsLeader {
+                now: now.wall,
+                leader_epoch,
+                batch,
+            };
+            log.append_verified(append, guard)
+        })
+    }
+
+    /// Lets `write` append so many records, if no other node has led since the state was loaded.
+    fn append_with(
+        &self,
+        records: usize,
+        write: impl FnOnce(&Arc<PartitionLog>, LeaderEpoch) -> Result<Appended, AppendError>,
+    ) -> Result<Option<Committed>, AppendFailed> {
         let is_early = BrokenVariant::CommitBeforeReplication.is_active();
         let acks = if is_early { Acks::Leader } else { Acks::All };
-        self.partition
-            .append(acks, |log, leadership| {
-                if leadership.since != self.since {
-                    return Err(AppendError::Closed);
-                }
-                log.append(AppendAsLeader {
-                    now: now.wall,
-                    leader_epoch: leadership.epoch,
-                    batch,
-                })
-            })
-            .map(|append| {
-                // The state machine replays these records next, so the log must have them all.
-                let appended = append.appended;
-                let count = appended.last_offset.next().get() - appended.base_offset.get();
-                assert!(
-                    !appended.duplicate && usize::try_from(count) == Ok(records.len()),
-                    "I9: {} records were decided, but the log has {appended:?}",
-                    records.len()
-                );
-                append.committed
-            })
-            .map_err(|error| failed(&error))
+        let append = self.partition.append(acks, |log, leadership| {
+            if leadership.since != self.since {
+                return Err(AppendError::Closed);
+            }
+            write(log, leadership.epoch)
+        });
+        let append = append.map_err(|error| failed(&error))?;
+        // The state machine replays these records next, so the log must have them all.
+        let appended = append.appended;
+        let count = appended.last_offset.next().get() - appended.base_offset.get();
+        assert!(
+            !appended.duplicate && usize::try_from(count) == Ok(records),
+            "I9: {records} records were decided, but the log has {appended:?}"
+        );
+        Ok(append.committed)
     }
 
     fn answer(&mut self, now: Now, answers: Vec<Answer<S::Reply>>) {
@@ -376,6 +401,15 @@ impl<S: ServedShard> Serving<S> {
     }
 }
 
+/// `None` if the records do not fit into a batch.
+fn build(mut builder: BatchBuilder, now: Now, records: &[Record]) -> Option<Bytes> {
+    for Record { key, value } in records {
+        let pushed = builder.push(now.wall.as_millis(), Some(key), value.as_deref(), &[]);
+        pushed.ok()?;
+    }
+    builder.build().ok()
+}
+
 async fn committed<R>(oldest: Option<&mut Uncommitted<R>>) -> Result<(), LeadershipLost> {
     match oldest {
         Some(oldest) => (&mut oldest.committed).await.unwrap_or(Err(LeadershipLost)),
@@ -391,7 +425,7 @@ async fn until_then(clock: &chronik_io::Clock, then: Option<Instant>) {
 }
 
 /// What a failed append means for those who asked.
-fn failed(error: &ProduceError) -> AppendFailed {
+pub(super) fn failed(error: &ProduceError) -> AppendFailed {
     match error {
         ProduceError::Partition(PartitionError::Unknown) => AppendFailed::UnknownTopicOrPartition,
         ProduceError::Partition(PartitionError::NotLeader(_) | PartitionError::Epoch(..)) => {
@@ -407,12 +441,18 @@ fn failed(error: &ProduceError) -> AppendFailed {
                 AppendFailed::NotLeader
             }
             AppendError::LargerThanSegment { .. } => AppendFailed::TooLarge,
+            AppendError::InvalidProducerEpoch { .. } => {
+                AppendFailed::Rejected(ErrorCode::InvalidProducerEpoch)
+            }
+            AppendError::InvalidTxnState { .. } => {
+                AppendFailed::Rejected(ErrorCode::InvalidTxnState)
+            }
+            AppendError::CoordinatorFenced { .. } => {
+                AppendFailed::Rejected(ErrorCode::TransactionCoordinatorFenced)
+            }
             AppendError::Malformed
             | AppendError::NotContiguous { .. }
-            | AppendError::OutOfOrderSequence { .. }
-            | AppendError::InvalidTxnState { .. }
-            | AppendError::CoordinatorFenced { .. }
-            | AppendError::InvalidProducerEpoch { .. } => AppendFailed::Other,
+            | AppendError::OutOfOrderSequence { .. } => AppendFailed::Other,
         },
     }
 }

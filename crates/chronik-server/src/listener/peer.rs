@@ -1,9 +1,8 @@
 //! The listener for other nodes: nothing is read from who has not proven to belong here.
 //!
-//! Messages of the metadata log are answered in the order in which they came; those of the control
-//! class as they finish, at most [`IN_FLIGHT`] at a time, so that what waits for a decision holds
-//! up nothing else; what is still asked when a connection ends is given up. Copies of partitions are
-//! a conversation of their own (`replication/copies`).
+//! Messages of the metadata log are served in order. Control and transaction requests are served
+//! concurrently, at most [`IN_FLIGHT`] per connection, so that a slow one delays no other; they are
+//! cancelled when the connection ends. Replica fetches have their own loop (`follower_session`).
 //! Absent: a memory budget; what may connect here knows the cluster's secret.
 
 use std::io;
@@ -20,7 +19,7 @@ use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-use crate::broker::node_reports;
+use crate::broker::{Broker, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client;
 use crate::metadata::controller_runtime::ControllerQueue;
@@ -62,6 +61,7 @@ pub(crate) struct Services {
     pub(crate) sessions: Arc<BrokerSessions>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) broker: Arc<Broker>,
 }
 
 impl Services {
@@ -185,7 +185,7 @@ async fn read(
     loop {
         let request = frame::read_request(&mut reader).await?;
         let correlation = request.correlation;
-        if channel == Channel::Control {
+        if channel.is_concurrent() {
             let permit = Arc::clone(&permits).acquire_owned().await;
             let (services, answers) = (services.clone(), answers.clone());
             task::spawn_isolated(
@@ -348,6 +348,8 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             report.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
+        Some(PeerApiKey::CheckPartitions) => services.broker.serve_check_partitions(body).await,
+        Some(PeerApiKey::WriteMarkers) => services.broker.serve_write_markers(body).await,
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {

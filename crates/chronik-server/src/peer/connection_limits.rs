@@ -21,14 +21,16 @@ const UNAUTHENTICATED_MAX: usize = 16;
 /// A node has one, and another while the first is dying.
 const OF_A_KIND_MAX: usize = 4;
 
-/// What comes late over an older connection must not undo what a newer one has said of the same
-/// partitions.
+/// A late message on an older connection must not undo a newer one about the same partitions, and a
+/// late marker must not end the producer's next transaction.
 const fn most(channel: Channel) -> usize {
     match channel {
-        Channel::Replication => 1,
-        Channel::Heartbeat | Channel::Append | Channel::Snapshot | Channel::Control => {
-            OF_A_KIND_MAX
-        }
+        Channel::Replication | Channel::Markers => 1,
+        Channel::Heartbeat
+        | Channel::Append
+        | Channel::Snapshot
+        | Channel::Control
+        | Channel::Verification => OF_A_KIND_MAX,
     }
 }
 

@@ -55,7 +55,7 @@ const fn silence_max(channel: Channel) -> Duration {
         // These wait for a sync over there.
         Channel::Append | Channel::Snapshot => Duration::from_secs(10),
         // These wait for a decision.
-        Channel::Control => Duration::from_secs(60),
+        Channel::Control | Channel::Verification | Channel::Markers => Duration::from_secs(60),
         // An empty answer comes after a second.
         Channel::Replication => Duration::from_secs(3),
     }
@@ -147,7 +147,7 @@ async fn carry(
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut probed_bytes, mut silent_intervals) = (None, 0);
     loop {
-        let may_probe = channel == Channel::Control && !pending.lock().is_empty();
+        let may_probe = channel.is_concurrent() && !pending.lock().is_empty();
         let (key, body) = tokio::select! {
             biased;
             _ = &mut reading => break,
@@ -167,7 +167,7 @@ async fn carry(
             _ = look.tick() => {
                 let oldest = pending.lock().keys().next().copied();
                 // Control answers come in any order: other bytes are no progress of the oldest.
-                let bytes = (channel != Channel::Control).then(|| received.get());
+                let bytes = (!channel.is_concurrent()).then(|| received.get());
                 let now = oldest.map(|oldest| (oldest, bytes));
                 if now.is_some() && now == seen {
                     break;

@@ -27,6 +27,11 @@ struct ByApi {
     api: &'static str,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct ByError {
+    error: &'static str,
+}
+
 type Count = Counter<u64, AtomicU64>;
 
 /// A node's counters.
@@ -36,6 +41,7 @@ pub(crate) struct Metrics {
     errors: Family<Error, Count>,
     denials: Family<ByApi, Count>,
     latency: Family<ByApi, Histogram, fn() -> Histogram>,
+    verifications: Family<ByError, Histogram, fn() -> Histogram>,
     bytes_in: Count,
     bytes_out: Count,
     produced_bytes: Count,
@@ -58,6 +64,7 @@ impl Metrics {
             errors: Family::default(),
             denials: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
+            verifications: Family::new_with_constructor(latency_histogram),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
             produced_bytes: Counter::default(),
@@ -83,6 +90,12 @@ impl Metrics {
             "Time from admitting a request to its response",
             Unit::Seconds,
             metrics.latency.clone(),
+        );
+        registry.register_with_unit(
+            "transaction_verification_duration",
+            "Time that a transaction's first write to a partition waits for the coordinator",
+            Unit::Seconds,
+            metrics.verifications.clone(),
         );
         for (name, help, counter) in [
             ("network_in", "Bytes of requests", &metrics.bytes_in),
@@ -123,6 +136,13 @@ impl Metrics {
         self.latency
             .get_or_create(&ByApi { api })
             .observe(elapsed.as_secs_f64());
+    }
+
+    /// A check of partitions with their transaction's coordinator has ended with this code.
+    pub(crate) fn verification(&self, code: ErrorCode, elapsed: Duration) {
+        let labels = ByError { error: code.name() };
+        let histogram = self.verifications.get_or_create(&labels);
+        histogram.observe(elapsed.as_secs_f64());
     }
 
     /// Counts every error code of a response, and returns whether it has any.

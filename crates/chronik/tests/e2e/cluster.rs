@@ -18,6 +18,7 @@ mod min_isr;
 mod moving;
 mod operations;
 mod page;
+mod pending_offsets;
 mod scenarios;
 mod scripts;
 mod status;

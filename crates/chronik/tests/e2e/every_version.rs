@@ -448,6 +448,14 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
+    ask_all(c, a, asked, |_| {
+        crate::wire::marker_request(TOPIC, 0, (7, 0), false)
+    })
+    .await;
+    ask_all(c, a, asked, |_| {
+        crate::wire::txn_offset_request("none", (7, 0), "g", (TOPIC, 1))
+    })
+    .await;
     ask_all(c, a, asked, |_| m::ListGroupsRequest::default()).await;
     ask_all(c, a, asked, |_| m::OffsetDeleteRequest {
         group_id: "g".into(),

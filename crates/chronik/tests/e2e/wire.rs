@@ -222,3 +222,50 @@ pub(crate) fn deleted(response: &m::DeleteRecordsResponse) -> Vec<(i16, i64)> {
 pub(crate) fn recent() -> i64 {
     chronik_io::Clock::real().wall().as_millis()
 }
+
+/// A WriteTxnMarkers request for one partition and a producer's id and epoch.
+pub(crate) fn marker_request(
+    topic: &str,
+    partition: i32,
+    (producer_id, producer_epoch): (i64, i16),
+    commits: bool,
+) -> m::WriteTxnMarkersRequest {
+    let marker = m::write_txn_markers_request::WritableTxnMarker {
+        producer_id,
+        producer_epoch,
+        transaction_result: commits,
+        topics: vec![m::write_txn_markers_request::WritableTxnMarkerTopic {
+            name: topic.into(),
+            partition_indexes: vec![partition],
+        }],
+        coordinator_epoch: -1,
+        ..Default::default()
+    };
+    m::WriteTxnMarkersRequest {
+        markers: vec![marker],
+    }
+}
+
+/// A TxnOffsetCommit request for partition 0 of a topic, from outside the group.
+pub(crate) fn txn_offset_request(
+    transactional_id: &str,
+    (producer_id, producer_epoch): (i64, i16),
+    group: &str,
+    (topic, offset): (&str, i64),
+) -> m::TxnOffsetCommitRequest {
+    let partition = m::txn_offset_commit_request::TxnOffsetCommitRequestPartition {
+        committed_offset: offset,
+        ..Default::default()
+    };
+    m::TxnOffsetCommitRequest {
+        transactional_id: transactional_id.into(),
+        group_id: group.into(),
+        producer_id,
+        producer_epoch,
+        topics: vec![m::txn_offset_commit_request::TxnOffsetCommitRequestTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+        }],
+        ..Default::default()
+    }
+}

@@ -34,32 +34,9 @@ impl Handler for OffsetCommit {
         context: Context,
         mut request: OffsetCommitRequest,
     ) -> Handled<OffsetCommitResponse> {
-        let image = context.node.image();
         let allowed = context.authorize_group(&request.group_id);
-        let (mut known, mut topics) = (Vec::new(), Vec::new());
-        for mut asked in std::mem::take(&mut request.topics) {
-            let key = TopicKey::new(context.version >= 10, &asked.name, asked.topic_id);
-            match allowed.and_then(|()| context.resolve_topic(&image, key)) {
-                Ok(found) => {
-                    asked.name = found.name.as_str().into();
-                    asked.topic_id = found.id.get();
-                    let is_there = |part: &OffsetCommitRequestPartition| {
-                        let partition = PartitionId::new(part.partition_index);
-                        found.partition(partition).is_some()
-                    };
-                    let mut absent = asked.clone();
-                    absent.partitions.retain(|part| !is_there(part));
-                    asked.partitions.retain(is_there);
-                    if !absent.partitions.is_empty() {
-                        topics.push(failed(&absent, ErrorCode::UnknownTopicOrPartition));
-                    }
-                    if !asked.partitions.is_empty() {
-                        known.push(asked);
-                    }
-                }
-                Err(code) => topics.push(failed(&asked, code)),
-            }
-        }
+        let requested = std::mem::take(&mut request.topics);
+        let (known, mut topics) = resolve(&context, allowed, context.version >= 10, requested);
         if known.is_empty() {
             return OffsetCommitResponse {
                 topics,
@@ -82,7 +59,49 @@ impl Handler for OffsetCommit {
     }
 }
 
-fn failed(asked: &OffsetCommitRequestTopic, code: ErrorCode) -> OffsetCommitResponseTopic {
+/// Splits a commit into the partitions that exist and are allowed, and the errors of the others.
+/// `allowed` is the result of the checks that apply to the whole request.
+pub(super) fn resolve(
+    context: &Context,
+    allowed: Result<(), ErrorCode>,
+    by_id: bool,
+    requested: Vec<OffsetCommitRequestTopic>,
+) -> (
+    Vec<OffsetCommitRequestTopic>,
+    Vec<OffsetCommitResponseTopic>,
+) {
+    let image = context.node.image();
+    let (mut known, mut topics) = (Vec::new(), Vec::new());
+    for mut asked in requested {
+        let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
+        match allowed.and_then(|()| context.resolve_topic(&image, key)) {
+            Ok(found) => {
+                asked.name = found.name.as_str().into();
+                asked.topic_id = found.id.get();
+                let is_there = |part: &OffsetCommitRequestPartition| {
+                    let partition = PartitionId::new(part.partition_index);
+                    found.partition(partition).is_some()
+                };
+                let mut absent = asked.clone();
+                absent.partitions.retain(|part| !is_there(part));
+                asked.partitions.retain(is_there);
+                if !absent.partitions.is_empty() {
+                    topics.push(failed(&absent, ErrorCode::UnknownTopicOrPartition));
+                }
+                if !asked.partitions.is_empty() {
+                    known.push(asked);
+                }
+            }
+            Err(code) => topics.push(failed(&asked, code)),
+        }
+    }
+    (known, topics)
+}
+
+pub(super) fn failed(
+    asked: &OffsetCommitRequestTopic,
+    code: ErrorCode,
+) -> OffsetCommitResponseTopic {
     let partitions = asked.partitions.iter();
     OffsetCommitResponseTopic {
         name: asked.name.clone(),

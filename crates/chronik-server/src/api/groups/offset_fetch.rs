@@ -1,7 +1,8 @@
 //! OffsetFetch: v1-v10. How far groups have read.
 //!
 //! Behaviour: an offset that was never committed is -1, without an error. What is answered is
-//! committed: the answer waits for commits under way.
+//! committed: the answer waits for commits under way. With `require_stable`, an offset that an open
+//! transaction may replace is UNSTABLE_OFFSET_COMMIT.
 //! Version notes: v2 all topics and an error of the whole; v5 leader epochs; v7 require stable;
 //! v8 many groups (KIP-709); v10 topic ids.
 
@@ -38,7 +39,12 @@ impl Handler for OffsetFetch {
         Access::groups(AclOperation::Describe).and_topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: OffsetFetchRequest) -> Handled<OffsetFetchResponse> {
-        let require_stable = request.require_stable;
+        let require_stable = match request.require_stable {
+            true if !context.node.confirm_stable_offsets().await => {
+                Err(ErrorCode::CoordinatorNotAvailable)
+            }
+            require_stable => Ok(require_stable),
+        };
         if context.version >= 8 {
             let (mut groups, mut asked) = (Vec::new(), BTreeSet::new());
             for group in request.groups {
@@ -71,14 +77,16 @@ impl Handler for OffsetFetch {
     }
 }
 
+/// `require_stable` is an error if this node cannot fulfil it now.
 async fn fetch(
     context: &Context,
     asked: OffsetFetchRequestGroup,
-    require_stable: bool,
+    require_stable: Result<bool, ErrorCode>,
 ) -> OffsetFetchResponseGroup {
-    if let Err(code) = context.authorize_group(&asked.group_id) {
-        return refused(context, asked, code);
-    }
+    let require_stable = match context.authorize_group(&asked.group_id).and(require_stable) {
+        Ok(require_stable) => require_stable,
+        Err(code) => return refused(context, asked, code),
+    };
     let image = context.node.image();
     let by_id = context.version >= IDS;
     let mut unknown = Vec::new();

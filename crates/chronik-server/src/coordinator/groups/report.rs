@@ -97,6 +97,8 @@ impl GroupCoordinator {
             "Committed offsets of these groups.",
             facts.offsets,
         );
+        let help = "Offsets of open transactions, which wait for their markers.";
+        scrape.gauge("group_pending_offsets", help, facts.pending_offsets);
         let help = "Bytes of member metadata and assignments in memory.";
         scrape.gauge("group_held_bytes", help, facts.held_bytes);
         let help = "Partitions of __consumer_offsets that are loaded.";
@@ -368,6 +370,7 @@ fn add(sum: &mut Facts, of_shard: &Facts) {
     sum.completing_rebalance += of_shard.completing_rebalance;
     sum.stable += of_shard.stable;
     sum.offsets += of_shard.offsets;
+    sum.pending_offsets += of_shard.pending_offsets;
     sum.held_bytes += of_shard.held_bytes;
 }
 

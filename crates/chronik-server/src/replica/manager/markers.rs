@@ -11,7 +11,6 @@ use crate::replica::partition::{Committed, PartitionError};
 impl ReplicaManager {
     /// Appends all markers, then waits until the high watermarks have passed them or until the
     /// deadline. Returns a code for each marker and partition, in the order given.
-    #[allow(dead_code, reason = "no request is transactional yet")]
     pub(crate) async fn append_markers(
         &self,
         image: &MetadataImage,

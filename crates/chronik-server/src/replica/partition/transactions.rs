@@ -11,7 +11,6 @@ use super::{Append, Partition, ProduceError};
 impl Partition {
     /// Call this before asking the coordinator, and append with the guard. `None` if the producer's
     /// transaction is open here, so that the coordinator need not be asked.
-    #[allow(dead_code, reason = "no request is transactional yet")]
     pub(crate) fn begin_verification(
         &self,
         write: TransactionalWrite,

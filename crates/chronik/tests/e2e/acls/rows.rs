@@ -182,6 +182,12 @@ fn records(t: &mut Table, fixture: &Fixture) {
         &[topic(Delete)],
         crate::wire::delete_request(&[(UNREAD, 0)], TIMEOUT_MS),
     );
+    let check = any(&[(Cluster, Alter), (Cluster, ClusterAction)]);
+    t.add(
+        1,
+        &[check],
+        crate::wire::marker_request(MISSING, 0, (7, 0), false),
+    );
 }
 
 fn topics(t: &mut Table, fixture: &Fixture) {
@@ -281,6 +287,9 @@ fn groups(t: &mut Table, fixture: &Fixture) {
             offset_commit(fixture, version),
         );
     }
+    let transaction = any(&[(ResourceType::TransactionalId, Write)]);
+    let commit = crate::wire::txn_offset_request("app-unknown", (7, 0), GROUP, (TOPIC, 1));
+    t.add(3, &[transaction, group(Read), topic(Read)], commit);
     let fetch = |topics| {
         let group = with!(offset_fetch_request::OffsetFetchRequestGroup {
             group_id: id(),

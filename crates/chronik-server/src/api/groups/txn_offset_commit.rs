@@ -1,0 +1,179 @@
+//! TxnOffsetCommit: v0-v5. Commits a group's offsets as part of a transaction.
+//!
+//! Behaviour: the offsets are a transactional batch in `__consumer_offsets`, verified with the
+//! transaction's coordinator like any other (I8). The response waits until they are replicated (I9).
+//! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4
+//! TRANSACTION_ABORTABLE; v5 adds the partition to the transaction (KIP-890).
+
+use std::ops::RangeInclusive;
+
+use chronik_controller::Capability;
+use chronik_controller::acl::AclOperation;
+use chronik_coordinator::{OffsetCommit, Reply};
+use chronik_log::TransactionalWrite;
+use chronik_protocol::generated::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use chronik_protocol::generated::offset_commit_response::OffsetCommitResponseTopic;
+use chronik_protocol::generated::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use chronik_protocol::generated::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use chronik_protocol::generated::{
+    OffsetCommitRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use chronik_types::{
+    CONSUMER_OFFSETS, ErrorCode, ProducerEpoch, ProducerId, TopicName, TopicPartition,
+    TransactionVersion,
+};
+
+use super::super::{Access, Context, Handled, Handler, transactions};
+use super::expect_reply;
+use super::offset_commit::{failed, resolve};
+
+pub(in crate::api) struct TxnOffsetCommit;
+
+/// The version of OffsetCommit that has the same fields and error codes.
+const LIKE_OFFSET_COMMIT: i16 = 8;
+
+impl Handler for TxnOffsetCommit {
+    type Request = TxnOffsetCommitRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const ACCESS: Access<TxnOffsetCommitRequest> =
+        Access::groups(AclOperation::Read).and_topics(AclOperation::Read);
+
+    async fn handle(
+        context: Context,
+        mut request: TxnOffsetCommitRequest,
+    ) -> Handled<TxnOffsetCommitResponse> {
+        let transaction = transactions::resource(&request.transactional_id);
+        let allowed = context.authorize(AclOperation::Write, transaction);
+        let allowed = allowed.and_then(|()| context.authorize_group(&request.group_id));
+        let requested = std::mem::take(&mut request.topics).into_iter();
+        let (known, mut topics) = resolve(
+            &context,
+            allowed,
+            false,
+            requested.map(read_topic).collect(),
+        );
+        if !known.is_empty() {
+            match commit(&context, request, known.clone()).await {
+                Ok(reply) => topics.extend(expect_reply!(reply, OffsetCommit).topics),
+                Err(code) => {
+                    let code = for_version(code, context.version);
+                    topics.extend(known.iter().map(|topic| failed(topic, code)));
+                }
+            }
+        }
+        TxnOffsetCommitResponse {
+            topics: topics.into_iter().map(write_topic).collect(),
+            ..TxnOffsetCommitResponse::default()
+        }
+        .into()
+    }
+}
+
+async fn commit(
+    context: &Context,
+    request: TxnOffsetCommitRequest,
+    topics: Vec<OffsetCommitRequestTopic>,
+) -> Result<Reply, ErrorCode> {
+    let node = &context.node;
+    let level = node.wait_for_level(Capability::Transactions).await;
+    level.map_err(|error| error.code)?;
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let (producer_id, producer_epoch) = (
+        ProducerId::new(request.producer_id),
+        ProducerEpoch::new(request.producer_epoch),
+    );
+    let version = match context.version {
+        ..5 => TransactionVersion::V1,
+        _ => TransactionVersion::V2,
+    };
+    let write = TransactionalWrite {
+        producer_id,
+        producer_epoch,
+        version,
+    };
+    let image = node.image();
+    let shard = node.groups.place(&image, &request.group_id)?;
+    let guard = node.groups.begin_verification(&image, shard, write)?;
+    if guard.is_some() {
+        let partitions = [TopicPartition {
+            topic: TopicName::new(CONSUMER_OFFSETS).expect("the name is valid"),
+            partition: shard,
+        }];
+        let id = &request.transactional_id;
+        let checked = node.check_transaction_partitions(
+            id,
+            producer_id,
+            producer_epoch,
+            &partitions,
+            version,
+        );
+        match checked.await[0] {
+            ErrorCode::None => {}
+            // Every client retries this code, and keeps its group coordinator.
+            ErrorCode::CoordinatorNotAvailable | ErrorCode::ConcurrentTransactions => {
+                return Err(ErrorCode::CoordinatorLoadInProgress);
+            }
+            ErrorCode::InvalidTxnState => return Err(ErrorCode::TransactionAbortable),
+            code => return Err(code),
+        }
+    }
+    let offsets = OffsetCommitRequest {
+        group_id: request.group_id,
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        retention_time_ms: -1,
+        topics,
+    };
+    let commit = chronik_coordinator::TxnOffsetCommit {
+        producer_id,
+        producer_epoch,
+        commit: OffsetCommit::from_wire(offsets, LIKE_OFFSET_COMMIT),
+    };
+    node.groups
+        .commit_in_transaction(shard, commit, guard)
+        .await
+}
+
+/// Replaces codes that clients of an older version treat as fatal or do not know.
+const fn for_version(code: ErrorCode, version: i16) -> ErrorCode {
+    match (code, version) {
+        // KAFKA-7296.
+        (ErrorCode::CoordinatorLoadInProgress, ..2) => ErrorCode::CoordinatorNotAvailable,
+        (ErrorCode::TransactionAbortable, ..4) => ErrorCode::InvalidTxnState,
+        _ => code,
+    }
+}
+
+fn read_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
+    let partitions = topic.partitions.into_iter();
+    let partitions = partitions.map(|partition| OffsetCommitRequestPartition {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        committed_metadata: partition.committed_metadata,
+    });
+    OffsetCommitRequestTopic {
+        name: topic.name,
+        partitions: partitions.collect(),
+        ..OffsetCommitRequestTopic::default()
+    }
+}
+
+fn write_topic(topic: OffsetCommitResponseTopic) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.into_iter();
+    let partitions = partitions.map(|partition| TxnOffsetCommitResponsePartition {
+        partition_index: partition.partition_index,
+        error_code: partition.error_code,
+    });
+    TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        partitions: partitions.collect(),
+    }
+}

@@ -1,0 +1,82 @@
+//! Writes transaction markers to the partitions that one node leads.
+//!
+//! A marker for `__consumer_offsets` goes through the group coordinator, which applies it in the order
+//! of the log (I9). A result without an error means that the marker is below the high watermark.
+
+use bytes::Bytes;
+use chronik_types::{CONSUMER_OFFSETS, ErrorCode, NodeId, TopicPartition, TransactionMarker};
+use futures_util::future::join_all;
+
+use super::{COMMIT_TIMEOUT, CallFailed, wire};
+use crate::broker::Broker;
+use crate::peer::{Channel, PeerApiKey};
+
+impl Broker {
+    /// Has `node` append each marker to its partitions. Returns one code per marker and partition;
+    /// a node that is down or fenced counts as NOT_LEADER_OR_FOLLOWER.
+    pub(crate) async fn write_markers(
+        &self,
+        node: NodeId,
+        markers: &[(TransactionMarker, Vec<TopicPartition>)],
+    ) -> Vec<Vec<ErrorCode>> {
+        if node == self.config.node_id {
+            return self.write_local_markers(markers).await;
+        }
+        let count = markers.iter().map(|(_, partitions)| partitions.len()).sum();
+        let route = (Channel::Markers, PeerApiKey::WriteMarkers);
+        let called = self.call_for_codes(node, route, wire::encode_markers(markers), count);
+        let codes = match called.await {
+            Ok(codes) => codes,
+            Err(CallFailed::Unavailable) => vec![ErrorCode::NotLeaderOrFollower; count],
+            Err(CallFailed::TimedOut) => vec![ErrorCode::RequestTimedOut; count],
+        };
+        let mut codes = codes.into_iter();
+        let markers = markers.iter();
+        let results =
+            markers.map(|(_, partitions)| codes.by_ref().take(partitions.len()).collect());
+        results.collect()
+    }
+
+    /// Serves the request of a coordinator on another node.
+    pub(crate) async fn serve_write_markers(&self, body: &[u8]) -> Result<Bytes, String> {
+        let markers = wire::decode_markers(body).map_err(|error| error.to_string())?;
+        let codes = self.write_local_markers(&markers).await;
+        Ok(wire::encode_codes(&codes.concat()))
+    }
+
+    async fn write_local_markers(
+        &self,
+        markers: &[(TransactionMarker, Vec<TopicPartition>)],
+    ) -> Vec<Vec<ErrorCode>> {
+        let (image, deadline) = (self.image(), self.env.clock.now() + COMMIT_TIMEOUT);
+        let (mut to_logs, mut to_groups) = (Vec::new(), Vec::new());
+        for (marker, partitions) in markers {
+            let others = partitions
+                .iter()
+                .filter(|partition| !has_offsets(partition));
+            to_logs.push((*marker, others.cloned().collect()));
+            for offsets in partitions.iter().filter(|partition| has_offsets(partition)) {
+                to_groups.push(self.groups.write_marker(&image, offsets.partition, *marker));
+            }
+        }
+        let to_logs = self.replicas.append_markers(&image, &to_logs, deadline);
+        let (of_groups, of_logs) = tokio::join!(biased; join_all(to_groups), to_logs);
+        let (mut of_groups, mut of_logs) = (of_groups.into_iter(), of_logs.into_iter().flatten());
+        let mut next_code = |partition: &TopicPartition| {
+            let code = if has_offsets(partition) {
+                of_groups.next()
+            } else {
+                of_logs.next()
+            };
+            code.expect("every partition has a result")
+        };
+        let markers = markers.iter();
+        let results =
+            markers.map(|(_, partitions)| partitions.iter().map(&mut next_code).collect());
+        results.collect()
+    }
+}
+
+fn has_offsets(partition: &TopicPartition) -> bool {
+    partition.topic.as_str() == CONSUMER_OFFSETS
+}

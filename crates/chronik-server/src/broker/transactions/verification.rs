@@ -1,0 +1,117 @@
+//! Checks with a transaction's coordinator that partitions are in the transaction (KIP-890).
+//!
+//! Keeps I8: without the check, a late write would open a transaction that no marker ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_types::{
+    ErrorCode, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition, TransactionVersion,
+};
+
+use super::wire::{self, CheckPartitions};
+use crate::broker::Broker;
+use crate::peer::{Channel, PeerApiKey};
+
+/// How long the second protocol repeats a check while the previous transaction is still ending, and the
+/// pause between attempts. These are Kafka's defaults.
+const CONCURRENT_RETRY_MAX: Duration = Duration::from_millis(100);
+const CONCURRENT_RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+impl Broker {
+    /// Verifies that the partitions are in the producer's transaction, or in the second protocol adds
+    /// them. Returns one code per partition. A coordinator that is down, loading or moved is always
+    /// COORDINATOR_NOT_AVAILABLE, and a fenced producer is INVALID_PRODUCER_EPOCH.
+    pub(crate) async fn check_transaction_partitions(
+        &self,
+        transactional_id: &str,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+        partitions: &[TopicPartition],
+        version: TransactionVersion,
+    ) -> Vec<ErrorCode> {
+        let request = CheckPartitions {
+            transactional_id: transactional_id.to_owned(),
+            producer_id,
+            producer_epoch,
+            version,
+            partitions: partitions.to_vec(),
+        };
+        let clock = &self.env.clock;
+        let started = clock.now();
+        loop {
+            let codes = self.check_with_coordinator(&request).await;
+            let codes =
+                codes.unwrap_or_else(|| vec![ErrorCode::CoordinatorNotAvailable; partitions.len()]);
+            let elapsed = clock.now().since(started);
+            let is_repeated = version == TransactionVersion::V2
+                && codes.contains(&ErrorCode::ConcurrentTransactions)
+                && elapsed < CONCURRENT_RETRY_MAX;
+            if !is_repeated {
+                let codes: Vec<_> = codes.into_iter().map(for_writer).collect();
+                let error = codes.iter().find(|code| **code != ErrorCode::None);
+                self.metrics
+                    .verification(error.copied().unwrap_or(ErrorCode::None), elapsed);
+                return codes;
+            }
+            clock
+                .sleep_until(clock.now() + CONCURRENT_RETRY_BACKOFF)
+                .await;
+        }
+    }
+
+    /// Serves the request of a partition leader on another node.
+    pub(crate) async fn serve_check_partitions(&self, body: &[u8]) -> Result<Bytes, String> {
+        let request = CheckPartitions::decode(body).map_err(|error| error.to_string())?;
+        Ok(wire::encode_codes(&self.check_locally(&request).await))
+    }
+
+    /// Whether this node may respond to an OffsetFetch with `require_stable`. A group coordinator that was
+    /// replaced during a network partition lacks the offsets of transactions that have committed since.
+    /// The read barrier makes it learn of its successor first, or fails.
+    pub(crate) async fn confirm_stable_offsets(self: &Arc<Self>) -> bool {
+        let has_transactions = self.image().topic(TRANSACTION_STATE).is_some();
+        !has_transactions || self.wait_for_read_barrier().await
+    }
+
+    /// `None` if there is no coordinator or it does not respond.
+    async fn check_with_coordinator(&self, request: &CheckPartitions) -> Option<Vec<ErrorCode>> {
+        let image = self.image();
+        let shard = self
+            .transactions
+            .place(&image, &request.transactional_id)
+            .ok()?;
+        let node = image.topic(TRANSACTION_STATE)?.partition(shard)?.leader?;
+        if node == self.config.node_id {
+            return Some(self.check_locally(request).await);
+        }
+        let route = (Channel::Verification, PeerApiKey::CheckPartitions);
+        let called = self.call_for_codes(node, route, request.encode(), request.partitions.len());
+        called.await.ok()
+    }
+
+    async fn check_locally(&self, request: &CheckPartitions) -> Vec<ErrorCode> {
+        let image = self.image();
+        let checked = self.transactions.check_partitions(
+            &image,
+            &request.transactional_id,
+            request.producer_id,
+            request.producer_epoch,
+            &request.partitions,
+            request.version,
+        );
+        checked.await
+    }
+}
+
+/// A producer's write must not get codes that it would apply to the node that it wrote to.
+const fn for_writer(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        code => code,
+    }
+}
