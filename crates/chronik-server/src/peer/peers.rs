@@ -52,9 +52,11 @@ impl Caller {
 /// See the module's documentation.
 pub(crate) struct Peers {
     caller: Caller,
-    links: Mutex<BTreeMap<(NodeId, String, Channel), Outbox>>,
+    links: Mutex<Links>,
     addresses: RwLock<Addresses>,
 }
+
+type Links = BTreeMap<(NodeId, String, Channel), Outbox>;
 
 /// Where nodes listen for others.
 #[derive(Default)]
@@ -230,23 +232,31 @@ impl Peers {
                     let why = "the send queue is full".to_owned();
                     return Err(TransportError::Unreachable(why));
                 }
-                Err(TrySendError::Closed(unsent)) => {
-                    message = unsent;
-                    if channel == Channel::Heartbeat {
-                        // Entries may wait for a disk over there. Where heartbeats got no answer
-                        // either, it is the network, and their connection may be dead as well.
-                        links.retain(|(other, _, of), _| *other != node || *of != Channel::Append);
-                    }
-                }
+                Err(TrySendError::Closed(unsent)) => message = unsent,
             }
         }
-        links.retain(|_, outbox| !outbox.is_closed());
+        remove_broken(&mut links);
         let outbox = link::open(self.caller.clone(), node, address.to_owned(), channel);
         // A new channel takes the first message.
         let _ = outbox.try_send(message);
         links.insert(key, outbox);
         Ok(())
     }
+}
+
+/// Removes the broken connections, and the append connection of each node whose heartbeat connection
+/// broke. An append may wait for the follower's disk, so its connection takes up to 20 s to time out;
+/// a broken heartbeat connection shows that the cause is the network.
+fn remove_broken(links: &mut Links) {
+    let broken = links.iter().filter(|(_, outbox)| outbox.is_closed());
+    let silent: BTreeSet<NodeId> = broken
+        .filter(|((_, _, channel), _)| *channel == Channel::Heartbeat)
+        .map(|((node, _, _), _)| *node)
+        .collect();
+    links.retain(|(node, _, channel), outbox| {
+        let is_suspect = *channel == Channel::Append && silent.contains(node);
+        !outbox.is_closed() && !is_suspect
+    });
 }
 
 impl Transport for Peers {
@@ -309,6 +319,34 @@ mod tests {
             let _ = frame::read_request(&mut socket).await;
         });
         address
+    }
+
+    #[test]
+    fn every_node_with_a_broken_heartbeat_connection_loses_its_append_connection() {
+        let (mut links, mut inboxes) = (Links::new(), Vec::new());
+        for node in 1..=3 {
+            for channel in [Channel::Heartbeat, Channel::Append, Channel::Control] {
+                let (outbox, inbox) = tokio::sync::mpsc::channel(1);
+                links.insert((NodeId::new(node), String::new(), channel), outbox);
+                if channel != Channel::Heartbeat || node == 3 {
+                    inboxes.push(inbox);
+                }
+            }
+        }
+        remove_broken(&mut links);
+        let left = links
+            .keys()
+            .map(|(node, _, channel)| (node.get(), *channel));
+        assert_eq!(
+            left.collect::<Vec<_>>(),
+            [
+                (1, Channel::Control),
+                (2, Channel::Control),
+                (3, Channel::Heartbeat),
+                (3, Channel::Append),
+                (3, Channel::Control),
+            ]
+        );
     }
 
     #[tokio::test]
