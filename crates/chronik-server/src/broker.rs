@@ -60,6 +60,9 @@ const ELECTION_MAX: Duration = Duration::from_millis(1500);
 /// How long a client waits for a node that has just been started.
 const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
 
+/// Several round trips to a controller in another region.
+const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
+
 /// See the module's documentation.
 pub(crate) struct Broker {
     pub(crate) env: Env,
@@ -175,18 +178,26 @@ impl Broker {
         let node = Arc::clone(self);
         // In a task of its own: others wait for it too, and a connection that writes leaves its next request
         // alone meanwhile.
-        let caught_up = tokio::spawn(async move {
-            let ask = async {
-                let Some(last) = node.quorum.last_committed().await else {
-                    return false;
-                };
-                node.published(last).await;
-                true
-            };
-            node.read_barrier.join(ask).await
-        });
+        let caught_up =
+            tokio::spawn(async move { node.read_barrier.join(node.apply_committed()).await });
         // Whatever became of it, the request is answered by what is known then.
         caught_up.await.unwrap_or(false)
+    }
+
+    /// Like [`Self::wait_for_read_barrier`], for a request that must not fail only because the
+    /// controller is far away.
+    pub(crate) async fn confirm_metadata(self: &Arc<Self>) -> bool {
+        self.wait_for_read_barrier().await
+            || tokio::time::timeout(SLOW_READ_BARRIER_MAX, self.apply_committed()).await == Ok(true)
+    }
+
+    /// Waits until the image has every committed entry. False if no controller responds.
+    async fn apply_committed(&self) -> bool {
+        let Some(last) = self.quorum.last_committed().await else {
+            return false;
+        };
+        self.published(last).await;
+        true
     }
 
     /// Whether this node knows what there is, now or soon. Until the cluster has taken its directory

@@ -88,6 +88,17 @@ impl Handler for Fetch {
             plan.find_again(&context);
             outcome = plan.read_authorized(&context).await;
         }
+        if plan.past_log_end(&mut outcome).next().is_some() {
+            // OFFSET_OUT_OF_RANGE resets the consumer's position, and the offset may come from a leader
+            // that has replaced this node.
+            outcome.release();
+            let is_current = node.confirm_metadata().await;
+            plan.find_again(&context);
+            outcome = plan.read_authorized(&context).await;
+            for answer in plan.past_log_end(&mut outcome).filter(|_| !is_current) {
+                answer.data.error_code = ErrorCode::NotLeaderOrFollower.code();
+            }
+        }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         let must_yield = async || {
             clock.sleep_until(yields_from).await;

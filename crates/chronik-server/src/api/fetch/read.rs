@@ -264,6 +264,20 @@ impl Plan {
         outcome
     }
 
+    /// The responses that say OFFSET_OUT_OF_RANGE although retention has not deleted the offset.
+    pub(super) fn past_log_end<'a>(
+        &self,
+        outcome: &'a mut Outcome,
+    ) -> impl Iterator<Item = &'a mut PartitionAnswer> {
+        let answers = self.partitions.iter().zip(&mut outcome.answers);
+        answers.filter_map(|(partition, answer)| {
+            let held = partition.found.as_ref().ok()?;
+            let is_past_end = answer.data.error_code == ErrorCode::OffsetOutOfRange.code()
+                && partition.request.fetch_offset >= held.log.offsets().log_start.get();
+            is_past_end.then_some(answer)
+        })
+    }
+
     /// Counts for their topics the records that the client is sent.
     pub(super) fn count_sent(&self, outcome: &Outcome) {
         // Each partition has its answer, in the same place.

@@ -265,7 +265,7 @@ fn s08_replicas_leader_and_isr_are_the_same_everywhere_and_fenced_by_epoch() {
                 let connection = Connection::connect(&address).await.unwrap();
                 let mut told = Vec::new();
                 for epoch in [old, now, now.next()] {
-                    told.push(fetch_in(&connection, epoch).await);
+                    told.push(fetch(&connection, Some(epoch), 0).await);
                 }
                 told
             };
@@ -280,15 +280,43 @@ fn s08_replicas_leader_and_isr_are_the_same_everywhere_and_fenced_by_epoch() {
     });
 }
 
-/// What comes of a fetch by somebody who knows of this leader epoch.
-async fn fetch_in(connection: &Connection, epoch: LeaderEpoch) -> ErrorCode {
+#[test]
+fn a_leader_without_the_controller_does_not_call_a_later_offset_out_of_range() {
+    on_three(1..=2, |nodes| {
+        nodes.start_all()?;
+        let addresses = nodes.addresses();
+        let made = async move { make(&connect(&addresses).await, "led", 1).await };
+        nodes.ask("the topic is not made", made)?;
+        let leader = led(nodes, "the partition is not in sync", is_settled)?.leader;
+        let address = nodes.address(leader.unwrap());
+        let fetch_from = |offset| {
+            let address = address.clone();
+            async move { fetch(&Connection::connect(&address).await.unwrap(), None, offset).await }
+        };
+        let code = nodes.ask("no response", fetch_from(50))?;
+        assert_eq!(code, ErrorCode::OffsetOutOfRange);
+
+        let others = || ALL.into_iter().filter(|node| Some(*node) != leader);
+        others().for_each(|node| nodes.kill(node));
+        nodes.run_for(Duration::from_secs(2))?;
+        let code = nodes.ask("no response", fetch_from(50))?;
+        assert_eq!(code, ErrorCode::NotLeaderOrFollower);
+        assert_eq!(nodes.ask("no response", fetch_from(0))?, ErrorCode::None);
+        others().for_each(|node| nodes.start(node));
+        nodes.until_whole().map(drop)
+    });
+}
+
+/// The error code of a fetch with this leader epoch.
+async fn fetch(connection: &Connection, epoch: Option<LeaderEpoch>, offset: i64) -> ErrorCode {
     let request = m::FetchRequest {
         max_bytes: 1 << 20,
         session_epoch: -1,
         topics: vec![FetchTopic {
             topic: "led".into(),
             partitions: vec![FetchPartition {
-                current_leader_epoch: epoch.get(),
+                current_leader_epoch: epoch.map_or(-1, LeaderEpoch::get),
+                fetch_offset: offset,
                 partition_max_bytes: 1 << 20,
                 ..Default::default()
             }],
