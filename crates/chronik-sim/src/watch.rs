@@ -27,6 +27,9 @@ pub(crate) struct Watch {
     leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Life>>,
     high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
+    /// The newest image that any node has begun to carry out. A node deletes a replica before it
+    /// shows the entry that moved it.
+    committed: Option<Arc<MetadataImage>>,
     applied: BTreeMap<Life, LogIndex>,
     /// Up to where a partition was written in `quorum-memory`.
     in_memory: BTreeMap<Partition, Offset>,
@@ -56,6 +59,9 @@ impl Watch {
             if let Some(image) = inspector.image() {
                 self.look_at_image(life, &image, machine.name, recorder);
             }
+            let committed = self.committed.take().into_iter();
+            let committed = committed.chain(inspector.committed_image());
+            self.committed = committed.max_by_key(|image| image.applied());
             for replica in inspector.replicas() {
                 self.look_at_replica(life, &replica, machine.name, recorder);
                 let key = replica.log.key();
@@ -71,7 +77,7 @@ impl Watch {
         replicas: &BTreeMap<(Partition, usize), Replica>,
         recorder: &Recorder,
     ) {
-        let Some((_, image)) = self.images.last_key_value() else {
+        let Some(image) = &self.committed else {
             return;
         };
         for ((partition, at), leader) in replicas {

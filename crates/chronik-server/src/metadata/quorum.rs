@@ -192,6 +192,11 @@ impl QuorumClient {
         is_led_here(&self.raft.metrics())
     }
 
+    /// The image of the last entry that the metadata log has applied here.
+    pub(crate) fn committed_image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.raft.image().borrow())
+    }
+
     /// Who votes, as far as this node knows.
     pub(crate) fn voters(&self) -> BTreeSet<Member> {
         let members = self.raft.metrics().members.into_iter();

@@ -43,6 +43,13 @@ impl Inspector {
         Some(self.node.upgrade()?.image())
     }
 
+    /// The image of the last committed entry that this node knows. The node may be carrying it out,
+    /// so it can be ahead of [`Self::image`].
+    #[must_use]
+    pub fn committed_image(&self) -> Option<Arc<MetadataImage>> {
+        Some(self.node.upgrade()?.quorum.committed_image())
+    }
+
     /// Whether this node believes to lead the metadata log.
     #[must_use]
     pub fn is_controller(&self) -> bool {

@@ -318,6 +318,8 @@ impl Schedule {
             self.require(world, Operation::Upgrade)?;
         }
         self.complete(world)?;
+        // A node that `complete` has just started takes no replicas until it is unfenced.
+        world.until_ready()?;
         let uneven = completion::uneven_topics(&newest(world));
         if uneven.is_empty() || self.require(world, Operation::Rebalance)? != Response::Accepted {
             return Ok(());
