@@ -319,6 +319,12 @@ impl PartitionLog {
     pub(crate) fn recovered_into(self: &Arc<Self>, sequence: u64) {
         let mut state = self.lock();
         state.created = true;
+        let has_rebuilt_index = (state.segments.iter()).any(|segment| {
+            segment
+                .aborted
+                .as_ref()
+                .is_some_and(|index| index.is_dirty())
+        });
         if state.assigned > 0 {
             let assigned = state.assigned;
             state.uncovered.push_back((sequence, assigned));
@@ -326,6 +332,7 @@ impl PartitionLog {
         if state.assigned > 0
             || state.epochs_dirty
             || state.segments.iter().any(|segment| segment.dirty)
+            || has_rebuilt_index
         {
             self.list_dirty(&mut state);
         }

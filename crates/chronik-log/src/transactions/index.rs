@@ -151,8 +151,6 @@ impl TransactionIndex {
             let truncated = file.set_len(index.written_bytes());
             truncated.map_err(|e| FileError::new("truncate", &index.path, e))?;
         }
-        // The process that wrote the file may have ended before its sync.
-        index.is_dirty = true;
         Ok(index)
     }
 
@@ -192,6 +190,11 @@ impl TransactionIndex {
         self.is_dirty = true;
         self.note_written();
         Ok(())
+    }
+
+    /// Whether the file needs a sync.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.is_dirty
     }
 
     /// The file, if it needs a sync.

@@ -5,7 +5,10 @@
 //! the promised durability. A client may learn of a new topic or leader before this node does, so
 //! partitions that are unknown or not led here are retried once after a metadata read barrier.
 //! Version notes: v5 log start offset; v7 zstd; v8 record errors and messages (KIP-467);
-//! v10 leader hints (KIP-951); v13 topic ids (KIP-516).
+//! v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions
+//! (KIP-890, see `verification`); v13 topic ids (KIP-516).
+
+mod verification;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -13,7 +16,7 @@ use std::time::Duration;
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::{MetadataImage, TopicImage};
-use chronik_log::AppendError;
+use chronik_log::{AppendError, VerificationGuard};
 use chronik_protocol::generated::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -31,6 +34,10 @@ use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
+use verification::{Batch, Verified};
+
+/// The index of a topic in the request, and of a partition in that topic.
+type Place = (usize, usize);
 
 pub(super) struct Produce;
 
@@ -58,7 +65,8 @@ impl Handler for Produce {
             context: &context,
             allowance: Allowance::new(context.node.env.clock.now()),
             acks,
-            is_transactional: request.transactional_id.is_some(),
+            transactional_id: verification::authorized_id(&context, &request),
+            verified: Verified::new(),
             hints: BTreeSet::new(),
             waiting: Vec::new(),
             refused: Vec::new(),
@@ -184,12 +192,14 @@ struct Writer<'a> {
     context: &'a Context,
     allowance: Allowance,
     acks: Option<Acks>,
-    is_transactional: bool,
+    /// `Ok(None)` for a request outside transactions.
+    transactional_id: Result<Option<&'a str>, ErrorCode>,
+    verified: Verified,
     /// Leaders to tell the client about.
     hints: BTreeSet<NodeId>,
     waiting: Vec<Waiting>,
-    /// What a newer image may have another answer to: places of the topic and of the partition in it.
-    refused: Vec<(usize, usize)>,
+    /// The refusals that a newer image may change.
+    refused: Vec<Place>,
     /// Whether this node leads what it believes to lead, as far as anybody knows.
     is_current: bool,
 }
@@ -197,9 +207,14 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn topics(&mut self, topics: &[TopicProduceData]) -> Vec<TopicProduceResponse> {
         let image = self.context.node.image();
+        let found: Vec<_> = topics.iter().map(|t| self.resolve(&image, t)).collect();
+        let places = found.iter().enumerate().flat_map(|(index, found)| {
+            (0..topics[index].partition_data.len()).map(move |number| ((index, number), *found))
+        });
+        let batches = self.transactional_batches(topics, places);
+        self.verify(batches).await;
         let mut responses = Vec::with_capacity(topics.len());
-        for (index, topic) in topics.iter().enumerate() {
-            let found = self.resolve(&image, topic);
+        for (index, (topic, found)) in topics.iter().zip(found).enumerate() {
             let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
             for number in 0..topic.partition_data.len() {
                 partition_responses.push(self.partition(found, (index, number), topic).await);
@@ -222,11 +237,37 @@ impl Writer<'_> {
         let image = self.context.node.image();
         // They belong to what was refused.
         self.hints.clear();
-        for (index, number) in std::mem::take(&mut self.refused) {
-            let topic = &topics[index];
-            let found = self.resolve(&image, topic);
+        let refused: Vec<_> = (std::mem::take(&mut self.refused).into_iter())
+            .map(|place| (place, self.resolve(&image, &topics[place.0])))
+            .collect();
+        let batches = self.transactional_batches(topics, refused.iter().copied());
+        self.verify(batches).await;
+        for ((index, number), found) in refused {
             responses[index].partition_responses[number] =
-                self.partition(found, (index, number), topic).await;
+                self.partition(found, (index, number), &topics[index]).await;
+        }
+    }
+
+    /// The batches to verify: none unless the request is valid and has a transactional id.
+    fn transactional_batches<'t, 'i>(
+        &self,
+        topics: &'t [TopicProduceData],
+        places: impl Iterator<Item = (Place, Result<&'i TopicImage, ErrorCode>)>,
+    ) -> Vec<Batch<'t>> {
+        if !matches!(self.transactional_id, Ok(Some(_))) || self.acks.is_none() {
+            return Vec::new();
+        }
+        let batches = places.filter_map(|(place, found)| {
+            let data = &topics[place.0].partition_data[place.1];
+            Some((place, found.ok()?.id, data))
+        });
+        batches.collect()
+    }
+
+    async fn verify(&mut self, batches: Vec<Batch<'_>>) {
+        if let Ok(Some(id)) = self.transactional_id {
+            // Boxed, so that the state of a request outside transactions stays small.
+            self.verified = Box::pin(verification::verify(self.context, id, batches)).await;
         }
     }
 
@@ -236,9 +277,7 @@ impl Writer<'_> {
         image: &'i MetadataImage,
         topic: &TopicProduceData,
     ) -> Result<&'i TopicImage, ErrorCode> {
-        if self.is_transactional {
-            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-        }
+        self.transactional_id?;
         let key = TopicKey::new(self.context.version >= 13, &topic.name, topic.topic_id);
         let found = self.context.resolve_topic(image, key)?;
         if found.name.is_internal() && !self.is_admin() {
@@ -255,7 +294,7 @@ impl Writer<'_> {
     async fn partition(
         &mut self,
         found: Result<&TopicImage, ErrorCode>,
-        place: (usize, usize),
+        place: Place,
         topic: &TopicProduceData,
     ) -> PartitionProduceResponse {
         let node = &*self.context.node;
@@ -293,11 +332,19 @@ impl Writer<'_> {
     async fn append(
         &mut self,
         topic: TopicId,
-        (topic_index, partition_index): (usize, usize),
+        (topic_index, partition_index): Place,
         data: &PartitionProduceData,
         sequenced: Option<SequencedBatch>,
     ) -> PartitionProduceResponse {
         let number = PartitionId::new(data.index);
+        let guard = match self
+            .verified
+            .remove(&(topic_index, partition_index))
+            .transpose()
+        {
+            Ok(guard) => guard,
+            Err(rejected) => return self.rejected(data.index, &rejected),
+        };
         let done = append(
             &self.context.node,
             &mut self.allowance,
@@ -306,9 +353,11 @@ impl Writer<'_> {
                 partition: number,
                 acks: self.acks.unwrap_or(Acks::All),
                 version: self.context.version,
+                has_transactional_id: matches!(self.transactional_id, Ok(Some(_))),
                 records: data.records.clone().unwrap_or_default(),
             },
             sequenced,
+            guard,
         );
         match done.await {
             Ok(append) => {
@@ -412,6 +461,7 @@ async fn append(
     allowance: &mut Allowance,
     request: AppendRequest,
     sequenced: Option<SequencedBatch>,
+    guard: Option<VerificationGuard>,
 ) -> Result<Append, Rejected> {
     let partition = node.partition(request.topic, request.partition)?;
     let rules = partition.rules();
@@ -440,11 +490,12 @@ async fn append(
     node.cold_reads.note_write(instant);
     let append = partition
         .append(request.acks, |log, leadership| {
-            log.append(chronik_log::AppendAsLeader {
+            let append = chronik_log::AppendAsLeader {
                 now,
                 leader_epoch: leadership.epoch,
                 batch,
-            })
+            };
+            log.append_verified(append, guard)
         })
         .map_err(|error| match (error, earlier_error) {
             (ProduceError::Log(AppendError::OutOfOrderSequence { .. }), Some(code)) => {

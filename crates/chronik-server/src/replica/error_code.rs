@@ -21,11 +21,11 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    fn bare(code: ErrorCode) -> Self {
+    pub(crate) fn bare(code: ErrorCode) -> Self {
         Self { code, text: None }
     }
 
-    fn with(code: ErrorCode, text: impl ToString) -> Self {
+    pub(crate) fn with(code: ErrorCode, text: impl ToString) -> Self {
         Self {
             code,
             text: Some(text.to_string()),
@@ -115,10 +115,15 @@ impl From<&Rejected> for Failure {
                 ErrorCode::InvalidRecord,
                 "clients are not allowed to write control batches",
             ),
-            Rejected::Transactional => Self::with(
+            Rejected::TransactionalIdMissing => Self::with(
                 ErrorCode::TransactionalIdAuthorizationFailed,
-                "transactions are not supported yet",
+                "a request with a transactional batch must have a transactional id",
             ),
+            Rejected::ProducerIdMissing => Self::with(
+                ErrorCode::InvalidRecord,
+                "a transactional batch must have a producer id",
+            ),
+            Rejected::Verification(failure) => failure.clone(),
             Rejected::KeyMissing { listed, total } => {
                 Self::with(ErrorCode::InvalidRecord, summarize(listed, *total))
             }
@@ -275,7 +280,12 @@ mod tests {
             Rejected::BaseOffset(9),
             Rejected::ZstdTooEarly,
             Rejected::Control,
-            Rejected::Transactional,
+            Rejected::TransactionalIdMissing,
+            Rejected::ProducerIdMissing,
+            Rejected::Produce(ProduceError::Log(AppendError::InvalidTxnState {
+                producer_id: chronik_types::ProducerId::new(7),
+                is_transactional: true,
+            })),
             Rejected::LargerThanSegment { size: 2, max: 1 },
             Rejected::KeyMissing {
                 listed: vec![RecordError {
@@ -313,7 +323,9 @@ mod tests {
             INVALID_RECORD the base offset of a produced batch must be 0, not 9
             UNSUPPORTED_COMPRESSION_TYPE zstd needs Produce version 7 or newer
             INVALID_RECORD clients are not allowed to write control batches
-            TRANSACTIONAL_ID_AUTHORIZATION_FAILED transactions are not supported yet
+            TRANSACTIONAL_ID_AUTHORIZATION_FAILED a request with a transactional batch must have a transactional id
+            INVALID_RECORD a transactional batch must have a producer id
+            INVALID_TXN_STATE producer 7 has no ongoing transaction with this partition
             RECORD_LIST_TOO_LARGE a batch of 2 bytes exceeds segment.bytes, which is 1
             INVALID_RECORD One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=3, message='no key')]
             INVALID_TIMESTAMP One or more records have been rejected due to invalid timestamp

@@ -23,6 +23,7 @@ pub(crate) use allowance::Allowance;
 use record_errors::RecordChecker;
 pub(crate) use record_errors::RecordError;
 
+use crate::replica::error_code::Failure;
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
 use crate::settings::topic::ProduceConfig;
 
@@ -36,6 +37,8 @@ pub(crate) struct AppendRequest {
     pub(crate) acks: Acks,
     /// The version of the Produce request: old ones may not carry zstd.
     pub(crate) version: i16,
+    /// Only then may the batch be transactional.
+    pub(crate) has_transactional_id: bool,
     pub(crate) records: Bytes,
 }
 
@@ -63,8 +66,12 @@ pub(crate) enum Rejected {
     ZstdTooEarly,
     /// A client wrote a control batch.
     Control,
-    /// A transactional batch, which nothing can commit yet.
-    Transactional,
+    /// A transactional batch in a request without a transactional id.
+    TransactionalIdMissing,
+    /// A transactional batch without a producer id.
+    ProducerIdMissing,
+    /// The transaction coordinator did not confirm the batch, or could not be asked.
+    Verification(Failure),
     /// Records without a key for a compacted topic.
     KeyMissing {
         listed: Vec<RecordError>,
@@ -93,7 +100,9 @@ impl Rejected {
             | Self::BaseOffset(_)
             | Self::ZstdTooEarly
             | Self::Control
-            | Self::Transactional
+            | Self::TransactionalIdMissing
+            | Self::ProducerIdMissing
+            | Self::Verification(_)
             | Self::DiskReserve
             | Self::EarlierBatchRefused(_)
             | Self::CodecPoolBusy => &[],
@@ -237,8 +246,11 @@ fn check_header(request: &AppendRequest, header: &BatchHeader) -> Result<(), Rej
     if header.is_control() {
         return Err(Rejected::Control);
     }
-    if header.is_transactional() {
-        return Err(Rejected::Transactional);
+    if header.is_transactional() && !header.has_producer() {
+        return Err(Rejected::ProducerIdMissing);
+    }
+    if header.is_transactional() && !request.has_transactional_id {
+        return Err(Rejected::TransactionalIdMissing);
     }
     if header.codec() == Ok(Codec::Zstd) && request.version < 7 {
         return Err(Rejected::ZstdTooEarly);

@@ -40,6 +40,7 @@ pub(crate) struct Metrics {
     requests: Family<ByApi, Count>,
     errors: Family<Error, Count>,
     denials: Family<ByApi, Count>,
+    verification_failures: Family<ByError, Count>,
     latency: Family<ByApi, Histogram, fn() -> Histogram>,
     verifications: Family<ByError, Histogram, fn() -> Histogram>,
     bytes_in: Count,
@@ -63,6 +64,7 @@ impl Metrics {
             requests: Family::default(),
             errors: Family::default(),
             denials: Family::default(),
+            verification_failures: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
             verifications: Family::new_with_constructor(latency_histogram),
             bytes_in: Counter::default(),
@@ -84,6 +86,11 @@ impl Metrics {
             "authorization_denials",
             "Operations on a resource that the authorizer denied",
             metrics.denials.clone(),
+        );
+        registry.register(
+            "transaction_verification_failures",
+            "Produced batches that the transaction coordinator did not confirm, by its error",
+            metrics.verification_failures.clone(),
         );
         registry.register_with_unit(
             "request_duration",
@@ -160,6 +167,11 @@ impl Metrics {
 
     pub(crate) fn authorization_denied(&self, api: &'static str) {
         self.denials.get_or_create(&ByApi { api }).inc();
+    }
+
+    pub(crate) fn verification_failed(&self, code: ErrorCode) {
+        let label = ByError { error: code.name() };
+        self.verification_failures.get_or_create(&label).inc();
     }
 
     pub(crate) fn bytes_in(&self, bytes: usize) {

@@ -22,6 +22,7 @@ mod kill;
 mod large_requests;
 mod node;
 mod quotas;
+mod read_committed;
 mod readme;
 mod retention;
 mod sample;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
-use chronik_protocol::{BatchBuilder, BatchHeader, BatchIter, Codec, RecordIter};
+use chronik_protocol::{BatchBuilder, BatchHeader, BatchIter, Codec, ProducerStamp, RecordIter};
 
 /// A socket whose reads end with an error, and so its test, when nothing comes for this long.
 pub(crate) const READ_MAX: Duration = Duration::from_secs(60);
@@ -100,6 +100,27 @@ pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m:
             }],
             ..Default::default()
         }],
+    }
+}
+
+/// A transactional produce to partition 0, of one record with a value of this size.
+pub(crate) fn transactional_request(
+    transactional_id: &str,
+    (producer_id, producer_epoch): (i64, i16),
+    base_sequence: i32,
+    topic: &str,
+    bytes: usize,
+) -> m::ProduceRequest {
+    let mut builder = BatchBuilder::new(Codec::None).producer(ProducerStamp {
+        producer_id,
+        producer_epoch,
+        base_sequence,
+    });
+    let value = vec![7; bytes];
+    builder.push(recent(), None, Some(&value), &[]).unwrap();
+    m::ProduceRequest {
+        transactional_id: Some(transactional_id.into()),
+        ..produce_request(topic, 0, builder.transactional().build().unwrap())
     }
 }
 

@@ -95,7 +95,6 @@ async fn a_start_rebuilds_a_lost_truncated_or_corrupt_index() {
     assert_eq!(node.rebuilds(), 0);
     let intact = read_file(&node.world.disk, &file(0, "txnindex"));
     for change in CHANGES {
-        assert!(node.log.flush_to_disk().await.unwrap());
         node = node.restart_after(change).await;
         assert_eq!(node.rebuilds(), 1);
         assert_eq!(read_file(&node.world.disk, &file(0, "txnindex")), intact);

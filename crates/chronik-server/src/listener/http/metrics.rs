@@ -1,9 +1,10 @@
 //! The page of `/metrics`: reads the node's state and hands it to `telemetry`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chronik_io::{ProcessUsage, task};
-use chronik_types::TopicId;
+use chronik_types::{Timestamp, TopicId};
 
 use crate::broker::Broker;
 use crate::telemetry::metrics::PartitionCounts;
@@ -13,9 +14,13 @@ use crate::telemetry::{log_metrics, process_metrics, stalls};
 /// The media type of what `prometheus-client` writes.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// As in Kafka, a transaction is late once it has been idle for this much more than the maximum timeout.
+const LATE_TRANSACTION_MARGIN: Duration = Duration::from_secs(300);
+
 pub(super) async fn render(node: &Broker) -> String {
     let mut scrape = Scrape::default();
     add_partitions(&mut scrape, node);
+    add_open_transactions(&mut scrape, node);
     add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
     node.quotas.add_metrics(&mut scrape);
@@ -78,6 +83,25 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
         sizes.values().sum::<u64>(),
     );
     node.replicas.traffic().add_metrics(scrape, &sizes);
+}
+
+fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
+    let idle_max = node.config.transactions.timeout_max + LATE_TRANSACTION_MARGIN;
+    let idle_ms_max = i64::try_from(idle_max.as_millis()).unwrap_or(i64::MAX);
+    let now = node.env.clock.wall().as_millis();
+    let late_since = Timestamp::from_millis(now.saturating_sub(idle_ms_max));
+    let (mut lag_max, mut late) = (0, 0);
+    for partition in node.replicas.all() {
+        if let Ok(positions) = partition.positions(None) {
+            let lag = positions.high_watermark.get() - positions.stable.last_stable_offset.get();
+            lag_max = lag_max.max(u64::try_from(lag).unwrap_or(0));
+            late += u64::from(partition.log.has_transaction_idle_since(late_since));
+        }
+    }
+    let help = "The most offsets by which a partition led by this node has its last stable offset behind its high watermark.";
+    scrape.gauge("last_stable_offset_lag_max", help, lag_max);
+    let help = "Partitions led by this node with a transaction that is open long after transaction.max.timeout.ms.";
+    scrape.gauge("partitions_with_late_transactions", help, late);
 }
 
 fn add_replication(scrape: &mut Scrape, node: &Broker) {

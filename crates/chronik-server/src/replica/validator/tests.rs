@@ -38,6 +38,7 @@ async fn validated(rules: &ProduceConfig, batches: &[Bytes]) -> Vec<Result<Bytes
             partition: PartitionId::new(0),
             acks: Acks::All,
             version: 9,
+            has_transactional_id: false,
             records: records.clone(),
         };
         results.push(validator.check(&request).await);

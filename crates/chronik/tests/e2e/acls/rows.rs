@@ -133,6 +133,9 @@ fn records(t: &mut Table, fixture: &Fixture) {
         fetch.topics[0].topic_id = fixture.topic_id;
         t.add(version, &[topic(Read)], fetch);
     }
+    let produce = crate::wire::transactional_request("app-unknown", (7, 0), 0, TOPIC, 1);
+    let transaction = any(&[(ResourceType::TransactionalId, Write)]);
+    t.add(9, &[transaction, topic(Write)], produce);
     let latest = with!(list_offsets_request::ListOffsetsPartition { timestamp: -1 });
     let asked = with!(list_offsets_request::ListOffsetsTopic {
         name: TOPIC.into(),

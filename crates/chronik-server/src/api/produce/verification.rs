@@ -1,0 +1,173 @@
+//! Asks the transaction coordinator about the partitions of a transactional Produce request (KIP-890).
+//!
+//! Below v12 the coordinator verifies that the client has added them; from v12 on it adds them. One
+//! call covers the whole request, and only the partitions where the transaction is not open yet. The
+//! handler waits for it before it appends anything, so no later batch of the connection overtakes.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::Capability;
+use chronik_controller::acl::{AclOperation, Resource, ResourceType};
+use chronik_log::{TransactionalWrite, VerificationGuard};
+use chronik_protocol::BatchHeader;
+use chronik_protocol::generated::produce_request::{PartitionProduceData, ProduceRequest};
+use chronik_types::{
+    ErrorCode, PartitionId, ProducerEpoch, ProducerId, TopicId, TopicPartition, TransactionVersion,
+};
+use chronik_variants::BrokenVariant;
+
+use super::Place;
+use crate::api::Context;
+use crate::replica::error_code::Failure;
+use crate::replica::validator::Rejected;
+
+/// A batch for a topic that the client may write to.
+pub(super) type Batch<'a> = (Place, TopicId, &'a PartitionProduceData);
+
+/// The guard or the refusal of each batch. Batches that need neither have no entry.
+pub(super) type Verified = BTreeMap<Place, Result<VerificationGuard, Rejected>>;
+
+/// The transactional id, if the request has one and any transactional batch. It needs WRITE.
+pub(super) fn authorized_id<'r>(
+    context: &Context,
+    request: &'r ProduceRequest,
+) -> Result<Option<&'r str>, ErrorCode> {
+    let Some(id) = request.transactional_id.as_deref() else {
+        return Ok(None);
+    };
+    let mut batches = (request.topic_data.iter()).flat_map(|topic| &topic.partition_data);
+    if !batches.any(|data| write_of(data, context.version).is_some()) {
+        return Ok(None);
+    }
+    let resource = Resource::new(ResourceType::TransactionalId, id);
+    context.authorize(AclOperation::Write, resource)?;
+    Ok(Some(id))
+}
+
+/// Takes a guard for each batch that would open a transaction, then asks the coordinator.
+pub(super) async fn verify(
+    context: &Context,
+    transactional_id: &str,
+    batches: Vec<Batch<'_>>,
+) -> Verified {
+    let node = &context.node;
+    let level = node.wait_for_level(Capability::Transactions).await;
+    let (mut verified, mut producer) = (Verified::new(), None);
+    let (mut places, mut partitions) = (Vec::new(), Vec::new());
+    for (place, topic, data) in batches {
+        let Some(write) = write_of(data, context.version) else {
+            continue;
+        };
+        let begun = match &level {
+            Err(error) => Err(refusal(error.code, error.message.clone())),
+            Ok(()) if *producer.get_or_insert(write) != write => Err(two_producers()),
+            Ok(()) => begin(context, topic, PartitionId::new(data.index), write),
+        };
+        match begun {
+            Ok(None) => {}
+            Ok(Some((guard, partition))) => {
+                verified.insert(place, Ok(guard));
+                places.push(place);
+                partitions.push(partition);
+            }
+            Err(rejected) => drop(verified.insert(place, Err(rejected))),
+        }
+    }
+    let Some(write) = producer.filter(|_| !partitions.is_empty()) else {
+        return verified;
+    };
+    if write.version == TransactionVersion::V1 && BrokenVariant::NoPartitionVerification.is_active()
+    {
+        return verified;
+    }
+    let (id, epoch) = (write.producer_id, write.producer_epoch);
+    let check =
+        node.check_transaction_partitions(transactional_id, id, epoch, &partitions, write.version);
+    let codes = check.await;
+    assert_eq!(codes.len(), places.len(), "I8: a partition is unverified");
+    for (place, code) in places.into_iter().zip(codes) {
+        if code != ErrorCode::None {
+            node.metrics.verification_failed(code);
+            let failure = in_produce(code, context.version);
+            verified.insert(place, Err(Rejected::Verification(failure)));
+        }
+    }
+    verified
+}
+
+/// The producer of a transactional batch. The validator checks the rest of the batch later.
+fn write_of(data: &PartitionProduceData, version: i16) -> Option<TransactionalWrite> {
+    let header = BatchHeader::parse(data.records.as_deref()?).ok()?;
+    (header.is_transactional() && header.has_producer()).then(|| TransactionalWrite {
+        producer_id: ProducerId::new(header.producer_id),
+        producer_epoch: ProducerEpoch::new(header.producer_epoch),
+        version: match version {
+            ..=11 => TransactionVersion::V1,
+            _ => TransactionVersion::V2,
+        },
+    })
+}
+
+fn begin(
+    context: &Context,
+    topic: TopicId,
+    number: PartitionId,
+    write: TransactionalWrite,
+) -> Result<Option<(VerificationGuard, TopicPartition)>, Rejected> {
+    let partition = context.node.partition(topic, number)?;
+    let guard = partition.begin_verification(write);
+    let guard = guard.map_err(Rejected::Produce)?;
+    Ok(guard.map(|guard| (guard, partition.log.key().topic_partition())))
+}
+
+fn refusal(code: ErrorCode, text: Option<String>) -> Rejected {
+    Rejected::Verification(Failure { code, text })
+}
+
+fn two_producers() -> Rejected {
+    let text = "the transactional batches of one request must have the same producer id and epoch";
+    refusal(ErrorCode::InvalidProducerIdMapping, Some(text.to_owned()))
+}
+
+/// Translates the coordinator's error into one that a client of this Produce version handles.
+fn in_produce(code: ErrorCode, version: i16) -> Failure {
+    let not_added = "the partition was not added to the transaction";
+    match code {
+        ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => match version {
+            ..=10 => Failure::with(ErrorCode::InvalidTxnState, not_added),
+            _ => Failure::with(ErrorCode::TransactionAbortable, not_added),
+        },
+        ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => Failure::with(
+            ErrorCode::InvalidProducerEpoch,
+            "the producer is fenced, or its transaction has ended or timed out",
+        ),
+        ErrorCode::ConcurrentTransactions if version >= 12 => Failure::bare(code),
+        // Every client retries NOT_ENOUGH_REPLICAS.
+        ErrorCode::ConcurrentTransactions
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::NotCoordinator
+        | ErrorCode::NetworkException
+        | ErrorCode::OperationNotAttempted => Failure::with(
+            ErrorCode::NotEnoughReplicas,
+            format!("cannot verify that the partition is in the transaction: {code}"),
+        ),
+        _ => Failure::bare(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_version_gets_an_error_that_its_clients_know() {
+        let codes = |code| [10, 11, 12].map(|version| in_produce(code, version).code.code());
+        assert_eq!(codes(ErrorCode::InvalidTxnState), [48, 120, 120]);
+        assert_eq!(codes(ErrorCode::TransactionAbortable), [48, 120, 120]);
+        assert_eq!(codes(ErrorCode::ConcurrentTransactions), [19, 19, 51]);
+        assert_eq!(codes(ErrorCode::CoordinatorNotAvailable), [19; 3]);
+        assert_eq!(codes(ErrorCode::ProducerFenced), [47; 3]);
+        assert_eq!(codes(ErrorCode::InvalidProducerIdMapping), [49; 3]);
+    }
+}
