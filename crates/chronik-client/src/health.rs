@@ -3,13 +3,14 @@
 //!
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
-//! sync than it has. A remark does not: topics that were made with one replica, clocks that differ, a
+//! sync than it has, a hanging transaction. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters.
 
 mod levels;
 mod overview;
 mod status;
+mod transactions;
 mod voters;
 
 use std::fmt;
@@ -147,12 +148,14 @@ impl Health {
                 }
             }
         }
+        health.problems.extend(transactions::hanging(overview));
         health.warnings.extend(single_point_of_failure(overview));
         let levels = overview.operations.as_ref().map(Levels::of);
         health
             .remarks
             .extend(levels.and_then(|levels| levels.pending()));
         health.remarks.extend(stalled_drains(overview));
+        health.remarks.extend(transactions::long_running(overview));
         health.remarks.extend(followers(overview));
         health.remarks.extend(unreplicated_topics(overview));
         health.remarks.extend(clocks(overview));

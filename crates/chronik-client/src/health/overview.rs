@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_types::{ErrorCode, NodeId, PartitionId};
+use chronik_types::{ErrorCode, NodeId, PartitionId, TRANSACTION_STATE, Timestamp};
 use tokio::task::JoinSet;
 
 use crate::{
-    Client, ClientError, NodeDisk, NodeImage, NodeState, Operations, Quorum, QuorumReplica,
-    RegisteredNode, ReplicatedTopic,
+    Client, ClientError, NodeDisk, NodeImage, NodeState, OpenTransaction, Operations, Quorum,
+    QuorumReplica, RegisteredNode, ReplicatedTopic,
 };
 
 /// How long a node may take to tell of itself.
@@ -30,6 +30,10 @@ pub struct Overview {
     pub strangers: BTreeMap<String, String>,
     /// `None` if no node that responds is recent enough to describe them.
     pub operations: Option<Operations>,
+    /// The open transactions of the partitions that could be checked.
+    pub transactions: Vec<OpenTransaction>,
+    /// This machine's time.
+    pub taken_at: Timestamp,
 }
 
 /// A node, registered or of the quorum, or both.
@@ -76,9 +80,10 @@ impl Overview {
             None => (registered, client.describe_replicas(None).await?),
         };
         let known = registered.values().map(|node| node.addr.clone()).collect();
-        let (mut nodes, strangers) = tokio::join!(
+        let (mut nodes, strangers, transactions) = tokio::join!(
             ask_all(client, registered, &topics, words),
-            strangers(client, named, known)
+            strangers(client, named, known),
+            open_transactions(client, &topics)
         );
         let responding = nodes
             .values()
@@ -106,6 +111,8 @@ impl Overview {
             topics,
             strangers,
             operations,
+            transactions,
+            taken_at: client.clock().wall(),
         })
     }
 
@@ -132,6 +139,21 @@ async fn newest(client: &Client, leader: Option<&str>) -> Option<Known> {
     let nodes = client.describe_nodes(leader).await.ok()?;
     let topics = client.describe_replicas(leader).await.ok()?;
     Some((nodes, topics))
+}
+
+/// A cluster without `__transaction_state` has never had a transaction, so its partitions are not queried.
+async fn open_transactions(
+    client: &Client,
+    topics: &BTreeMap<String, ReplicatedTopic>,
+) -> Vec<OpenTransaction> {
+    if !topics.contains_key(TRANSACTION_STATE) {
+        return Vec::new();
+    }
+    match tokio::time::timeout(ANSWER_MAX, client.open_transactions(None)).await {
+        Ok(Ok(found)) => found.open,
+        // The node that does not respond is reported as a problem of its own.
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
 }
 
 /// The operations from the first of these nodes that describes them.

@@ -6,7 +6,7 @@ use chronik_types::NodeId;
 use serde_json::{Value, json};
 
 use super::{Ailing, Health, Levels, Node, Overview, Voters};
-use crate::{DrainState, MoveProgress, NodeState};
+use crate::{DrainState, MoveProgress, NodeState, OpenTransaction};
 
 /// The role of the metadata quorum's leader.
 pub const CONTROLLER: &str = "controller";
@@ -86,6 +86,7 @@ impl Status {
             "nodes": nodes,
             "topics": self.overview.topics.len(),
             "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
+            "open_transactions": self.overview.transactions.iter().map(OpenTransaction::json).collect::<Value>(),
             "unhealthy_partitions": self.health.partitions.iter().map(partition_json).collect::<Vec<_>>(),
         })
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use expect_test::{Expect, expect};
 
 use super::*;
+use crate::{ActiveProducer, HangingReason, OpenTransaction, ProducerIdentity};
 use crate::{NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedTopic};
 
 const fn id(node: i32) -> NodeId {
@@ -85,6 +86,8 @@ fn healthy() -> Overview {
         topics: BTreeMap::from([("orders".to_owned(), topic)]),
         strangers: BTreeMap::new(),
         operations: None,
+        transactions: Vec::new(),
+        taken_at: Timestamp::from_millis(100_000),
     }
 }
 
@@ -421,4 +424,41 @@ fn what_a_node_lacks_counts_from_its_own_image_where_it_can_be_asked() {
     assert_eq!(overview.behind(id(2)), Some(0));
     overview.nodes.get_mut(&id(2)).unwrap().image = None;
     assert_eq!(overview.behind(id(2)), Some(8));
+}
+
+#[test]
+fn a_hanging_transaction_is_a_problem_and_a_long_one_a_note() {
+    // One that no coordinator has started is hanging.
+    let open = |(partition, started): (i32, Option<i64>)| OpenTransaction {
+        topic: "orders".to_owned(),
+        partition: PartitionId::new(partition),
+        producer: ActiveProducer {
+            identity: ProducerIdentity {
+                id: ProducerId::new(70 + i64::from(partition)),
+                epoch: ProducerEpoch::new(0),
+            },
+            last_sequence: None,
+            last_timestamp: None,
+            coordinator_epoch: None,
+            transaction_start: Some(Offset::new(5)),
+        },
+        start_offset: Offset::new(5),
+        holds_last_stable_offset: true,
+        transactional_id: started.map(|_| "a\nb".to_owned()),
+        started: started.map(Timestamp::from_millis),
+        hanging: started.is_none().then_some(HangingReason::UnknownProducer),
+    };
+    let transactions = [
+        (0, Some(80_000)),
+        (1, None),
+        (2, Some(70_000)),
+        (3, Some(99_000)),
+    ];
+    check(
+        |overview| overview.transactions = transactions.map(open).into(),
+        expect![[r#"
+            problem: a hanging transaction of producer 71 blocks read_committed consumers of orders-1 at offset 5: see `chronik txn find-hanging`
+            note: a transaction of producer 72 (transactional id "a\nb"), open for 30 s, holds the last stable offset of orders-2 at 5 (and 1 more): see `chronik txn find-hanging --all`
+        "#]],
+    );
 }

@@ -135,7 +135,7 @@ async fn with_marker(args: &ArgMatches, client: &Client) -> Outcome {
         "aborted the transaction of producer {} that starts at offset {} of {}-{}",
         producer.identity.id, at.offset, at.topic, at.partition
     );
-    output::result(args, &hanging::to_json(&open), &text)
+    output::result(args, &open.json(), &text)
 }
 
 /// The hanging transaction that starts at a position, or why no marker may be written.

@@ -3,7 +3,6 @@
 //! Exits with 0 only if every partition was checked and none has a hanging transaction.
 
 use chronik_client::{Client, OpenTransaction, OpenTransactions};
-use chronik_types::Timestamp;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -35,7 +34,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let unchecked = found.unchecked.iter();
     let unchecked = unchecked.map(|(topic, id)| json!({ "topic": topic, "partition": id.get() }));
     let as_json = json!({
-        "transactions": shown.iter().copied().map(to_json).collect::<Value>(),
+        "transactions": shown.iter().copied().map(OpenTransaction::json).collect::<Value>(),
         "unchecked": unchecked.collect::<Value>(),
     });
     let text = match (shown.len(), found.open.len()) {
@@ -83,22 +82,6 @@ fn verdict(found: &OpenTransactions) -> Outcome {
         true => Ok(()),
         false => Err(failure(problems.join("; "))),
     }
-}
-
-pub(super) fn to_json(open: &OpenTransaction) -> Value {
-    json!({
-        "topic": open.topic,
-        "partition": open.partition.get(),
-        "start_offset": open.start_offset.get(),
-        "holds_last_stable_offset": open.holds_last_stable_offset,
-        "producer_id": open.producer.identity.id.get(),
-        "producer_epoch": open.producer.identity.epoch.get(),
-        "last_timestamp_ms": open.producer.last_timestamp.map(Timestamp::as_millis),
-        "transactional_id": open.transactional_id,
-        "started_ms": open.started.map(Timestamp::as_millis),
-        "hanging": open.hanging.is_some(),
-        "reason": open.hanging.map(|reason| reason.to_string()),
-    })
 }
 
 pub(super) fn to_table(transactions: &[&OpenTransaction]) -> String {

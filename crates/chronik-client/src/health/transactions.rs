@@ -1,0 +1,89 @@
+//! The transactions that hold a last stable offset back, as a problem, a note and JSON.
+
+use std::time::Duration;
+
+use chronik_types::Timestamp;
+use serde_json::{Value, json};
+
+use super::{Overview, span};
+use crate::OpenTransaction;
+
+/// A transaction that has been open for this long is worth a note.
+const LONG: Duration = Duration::from_secs(10);
+
+/// Names the first hanging transaction, and counts the others.
+pub(super) fn hanging(overview: &Overview) -> Option<String> {
+    let mut hanging = overview
+        .transactions
+        .iter()
+        .filter(|open| open.hanging.is_some());
+    let first = hanging.next()?;
+    Some(format!(
+        "a hanging transaction of {} blocks read_committed consumers of {}-{} at offset {}{}: see `chronik txn find-hanging`",
+        producer(first),
+        first.topic,
+        first.partition,
+        first.start_offset,
+        others(hanging.count()),
+    ))
+}
+
+/// Names the oldest transaction that has held a last stable offset for long, and counts the others.
+pub(super) fn long_running(overview: &Overview) -> Option<String> {
+    let age = |open: &OpenTransaction| {
+        let millis = overview
+            .taken_at
+            .as_millis()
+            .checked_sub(open.started?.as_millis())?;
+        let age = Duration::from_millis(millis.try_into().ok()?);
+        (open.holds_last_stable_offset && age >= LONG).then_some(age)
+    };
+    let long = overview
+        .transactions
+        .iter()
+        .filter_map(|open| Some((age(open)?, open)));
+    let (age, oldest) = long.clone().max_by_key(|(age, _)| *age)?;
+    Some(format!(
+        "a transaction of {}, open for {}, holds the last stable offset of {}-{} at {}{}: see `chronik txn find-hanging --all`",
+        producer(oldest),
+        span(age),
+        oldest.topic,
+        oldest.partition,
+        oldest.start_offset,
+        others(long.count() - 1),
+    ))
+}
+
+fn producer(open: &OpenTransaction) -> String {
+    let id = open.producer.identity.id;
+    match &open.transactional_id {
+        Some(name) => format!("producer {id} (transactional id {name:?})"),
+        None => format!("producer {id}"),
+    }
+}
+
+fn others(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        _ => format!(" (and {count} more)"),
+    }
+}
+
+impl OpenTransaction {
+    /// The JSON form of `chronik txn find-hanging` and `chronik cluster status`.
+    pub fn json(&self) -> Value {
+        json!({
+            "topic": self.topic,
+            "partition": self.partition.get(),
+            "start_offset": self.start_offset.get(),
+            "holds_last_stable_offset": self.holds_last_stable_offset,
+            "producer_id": self.producer.identity.id.get(),
+            "producer_epoch": self.producer.identity.epoch.get(),
+            "last_timestamp_ms": self.producer.last_timestamp.map(Timestamp::as_millis),
+            "transactional_id": self.transactional_id,
+            "started_ms": self.started.map(Timestamp::as_millis),
+            "hanging": self.hanging.is_some(),
+            "reason": self.hanging.map(|reason| reason.to_string()),
+        })
+    }
+}
