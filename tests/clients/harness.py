@@ -24,6 +24,7 @@ API_KEYS = {
     "DescribeLogDirs": 35, "CreatePartitions": 37, "DeleteGroups": 42, "ElectLeaders": 43,
     "IncrementalAlterConfigs": 44, "AlterPartitionReassignments": 45, "ListPartitionReassignments": 46,
     "DescribeQuorum": 55, "UpdateFeatures": 57, "DescribeCluster": 60, "UnregisterBroker": 64, "ConsumerGroupHeartbeat": 68,
+    "DescribeProducers": 61, "DescribeTransactions": 65, "ListTransactions": 66, "WriteTxnMarkers": 27,
     "ListConfigResources": 74, "DescribeTopicPartitions": 75,
 }
 
@@ -37,7 +38,7 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 class Test:
-    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured):
+    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured, long):
         self.name = name
         self.run = run
         self.needs = needs
@@ -48,24 +49,25 @@ class Test:
         self.alone = True if files else alone
         self.undisturbed = undisturbed
         self.secured = secured
+        self.long = long
 
 
 TESTS = {}
 
 
 def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None, undisturbed=False,
-         secured=False):
+         secured=False, long=False):
     """Registers a test; with `each`, one per value, which it gets as its second argument. With `files` it reads the
     broker's data directory; `installed` is a path that setup makes for it; `alone` says whether it expects a sole
     broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`. One that is
-    `secured` runs against a broker with TLS, SASL and ACLs, and no other does."""
+    `secured` runs against a broker with TLS, SASL and ACLs, and no other does. The gate leaves out one that is `long`."""
 
     def register(function):
         for value in each or [None]:
             full = name if value is None else f"{name}.{value}"
             run = function if value is None else (lambda context, value=value: function(context, value))
             assert full not in TESTS, f"two tests are called {full}"
-            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured)
+            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured, long)
         return function
 
     return register
@@ -100,10 +102,10 @@ class Context:
                                  f"{text(done.stdout)}\n{text(done.stderr)}")
         return done.stdout
 
-    def java_machine(self, *flags):
-        """The words that start a virtual machine with Kafka's classes; a class or a source file follows."""
+    def java_machine(self, *flags, libs=None):
+        """The words that start a virtual machine with Kafka's classes, or those of `libs`; a class or a source file follows."""
         return ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-                "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *flags, "-cp", f"{self.kafka_libs}/*"]
+                "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *flags, "-cp", f"{libs or self.kafka_libs}/*"]
 
     def java(self, main, *args, stdin=b"", seconds_max=50):
         """Runs a class of Kafka's tools, or one whose whole name is given."""

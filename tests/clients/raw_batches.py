@@ -41,10 +41,12 @@ def record(offset_delta: int, timestamp_delta: int = 0, key: bytes | None = b"k"
 
 
 def batch(codec: str, records: list[bytes], base_timestamp: int, max_timestamp: int, count: int | None = None,
-          attributes: int = 0, compress: Callable[[bytes], bytes] | None = None) -> bytes:
+          attributes: int = 0, compress: Callable[[bytes], bytes] | None = None,
+          producer: tuple[int, int, int] = (-1, -1, -1)) -> bytes:
+    """`producer` is the producer id, its epoch and the base sequence."""
     count = len(records) if count is None else count
     checked = struct.pack(">hiqqqhii", attributes | CODECS.index(codec), count - 1, base_timestamp, max_timestamp,
-                          -1, -1, -1, count) + (compress or COMPRESS[codec])(b"".join(records))
+                          *producer, count) + (compress or COMPRESS[codec])(b"".join(records))
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c.crc32c(checked)) + checked
 
 

@@ -2,7 +2,7 @@
 """Runs the client tests against a running broker.
 
     run.py --bootstrap HOST:PORT [--kafka-libs DIR] [--data-dir DIR] [--work DIR] [--only NAME]... [--jobs N]
-           [--cluster | --single-node-only] [--record] [--secured JSON]
+           [--cluster | --single-node-only] [--short] [--record] [--secured JSON]
     run.py --list
 
 A test whose needs the broker does not advertise (ApiVersions) is skipped by name, so it turns itself
@@ -35,6 +35,7 @@ def main():
     parser.add_argument("--jobs", type=int, default=3)
     parser.add_argument("--cluster", action="store_true", help="there are three brokers, not one: choose the tests by that")
     parser.add_argument("--single-node-only", action="store_true", help="only the tests that cannot run on three brokers")
+    parser.add_argument("--short", action="store_true", help="leave out the long tests")
     parser.add_argument("--record", action="store_true", help="write the expected text of transcripts")
     parser.add_argument("--secured", help="run the tests of TLS and SASL, with these listeners and credentials")
     parser.add_argument("--list", action="store_true")
@@ -43,6 +44,7 @@ def main():
               if test.alone in (None, not args.cluster)
               and (args.list or test.secured == bool(args.secured))
               and (test.alone or not args.single_node_only)
+              and not (test.long and args.short)
               and (not args.only or any(test.name.startswith(name) for name in args.only))]
     if args.list:
         for test in chosen:

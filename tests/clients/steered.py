@@ -34,14 +34,17 @@ class Steered:
                                             stderr=log, env={**os.environ, **(environment or {})},
                                             preexec_fn=die_with_parent)
 
-    def ask(self, do, **words):
-        line = json.dumps({"do": do, **words})
-        self.program.stdin.write(line.encode() + b"\n")
+    def call(self, do, **words):
+        """The response to a command, also if it is an error."""
+        self.program.stdin.write(json.dumps({"do": do, **words}).encode() + b"\n")
         self.program.stdin.flush()
-        answer = json.loads(self.program.stdout.readline() or '{"error": "the program is gone"}')
+        return json.loads(self.program.stdout.readline() or '{"error": "the program is gone"}')
+
+    def ask(self, do, **words):
+        answer = self.call(do, **words)
         if "error" in answer:
             with open(self.log, "rb") as log:
-                raise AssertionError(f"{line[:300]}: {answer['error']}\n{text(log.read())}")
+                raise AssertionError(f"{do} {str(words)[:300]}: {answer['error']}\n{text(log.read())}")
         return answer.get("ok")
 
     def produce(self, topic, records, partition=0, codec="none", **words):

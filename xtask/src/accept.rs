@@ -5,6 +5,7 @@
 //! stage of `verify`: the same code with small counts, on the binary that the other tests use.
 
 mod compare;
+mod transactions;
 mod upgrade;
 
 pub(crate) use compare::{Compare, run_compare};
@@ -13,14 +14,15 @@ use crate::process::{
     PACKAGES, build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end,
     succeeds, tail, target,
 };
-use crate::{kafka, rdkafka};
+use crate::{foreign, kafka, rdkafka};
 use clap::builder::PossibleValuesParser;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 /// The runs that have a long and a short form.
-const NAMES: &[&str] = &["node", "storage", CLUSTER];
+const NAMES: &[&str] = &["node", "storage", CLUSTER, TRANSACTIONS];
+const TRANSACTIONS: &str = "transactions";
 const COMPARE: &str = "compare";
 
 /// Has only one form, on debug binaries, and writes no page.
@@ -46,24 +48,41 @@ pub(crate) struct Args {
     /// Try the run itself: small counts, on a real Kafka. A run that it fails is wrong
     #[arg(long, conflicts_with = "again")]
     against_kafka: bool,
-    /// For `upgrade`: start from this binary instead of building the old commit
+    /// For `upgrade`: start from this binary instead of building the old commit. For `transactions`: compare
+    /// produce and fetch with it
     #[arg(long, value_name = "PATH", conflicts_with = "against_kafka")]
     old_binary: Option<PathBuf>,
-    /// For `cluster`: silent failover, resizing and rebalancing at full size, without Kafka or a page
-    #[arg(long, conflicts_with_all = ["again", "against_kafka", "old_binary"])]
+    /// For `cluster`: silent failover, resizing and rebalancing at full size, without Kafka or a page. For
+    /// `transactions`: four minutes, without a page
+    #[arg(long, conflicts_with_all = ["again", "against_kafka"])]
     quick: bool,
-    /// With --quick: measure this binary instead of building the release binary
-    #[arg(long, value_name = "PATH", requires = "quick")]
+    /// For `cluster --quick` and `transactions`: measure this binary instead of building the release binary
+    #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
+    /// For `transactions`: measure Chronik alone
+    #[arg(long)]
+    without_kafka: bool,
+    /// For `transactions`: build nothing, and use target/debug/accept
+    #[arg(long, requires = "binary")]
+    no_build: bool,
 }
 
 /// For a person: progress goes to standard error. An error when a target is missed.
 pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
     let mut runs = match args.name.as_str() {
-        _ if args.against_kafka => on_kafka(args)?,
+        TRANSACTIONS if !args.against_kafka => transactions::runner(args)?,
+        _ if args.without_kafka || args.no_build => {
+            return Err("--without-kafka and --no-build are for `transactions`".to_owned());
+        }
+        name if name != UPGRADE && args.old_binary.is_some() => {
+            return Err("--old-binary is for `upgrade` and `transactions`".to_owned());
+        }
         _ if args.quick => quick(args)?,
+        _ if args.binary.is_some() => {
+            return Err("--binary is for `cluster --quick` and `transactions`".to_owned());
+        }
+        _ if args.against_kafka => on_kafka(args)?,
         UPGRADE => upgrade_shown(args.old_binary.as_deref())?,
-        _ if args.old_binary.is_some() => return Err("--old-binary is for `upgrade`".to_owned()),
         COMPARE => return run_compare(&Compare::of(&args.only)),
         _ => long(args)?,
     };
@@ -90,30 +109,38 @@ fn long(args: &Args) -> Result<Command, String> {
 /// The load comes from librdkafka, so the `accept` program itself need not be optimised.
 fn quick(args: &Args) -> Result<Command, String> {
     if args.name != CLUSTER {
-        return Err(format!("--quick is for `{CLUSTER}`"));
+        return Err(format!("--quick is for `{CLUSTER}` and `{TRANSACTIONS}`"));
     }
-    let binary = match &args.binary {
-        Some(path) => path
-            .canonicalize()
-            .map_err(|e| format!("{}: {e}", path.display()))?,
-        None => {
-            run_shown_to_end(&mut cargo([
-                "build",
-                "--release",
-                "--locked",
-                "-p",
-                "chronik",
-            ]))?;
-            built("release", "chronik")
-        }
-    };
-    run_shown_to_end(cargo(["build", "--locked", "--bin=accept"]).args(PACKAGES))?;
+    let binary = build_for_foreign_load(args)?;
     let mut runs = runs(CLUSTER, "debug", Some(binary), "work", librdkafka(CLUSTER))?;
     runs.arg("--quick");
     if args.only.is_empty() {
         runs.args(QUICK_PARTS.iter().flat_map(|part| ["--only", part]));
     }
     Ok(runs)
+}
+
+/// Builds what the arguments do not provide, with an unoptimised `accept`. Returns the node's binary.
+fn build_for_foreign_load(args: &Args) -> Result<PathBuf, String> {
+    if !args.no_build {
+        run_shown_to_end(cargo(["build", "--locked", "--bin=accept"]).args(PACKAGES))?;
+    }
+    if let Some(path) = &args.binary {
+        return existing(path);
+    }
+    run_shown_to_end(&mut cargo([
+        "build",
+        "--release",
+        "--locked",
+        "-p",
+        "chronik",
+    ]))?;
+    Ok(built("release", "chronik"))
+}
+
+fn existing(path: &Path) -> Result<PathBuf, String> {
+    path.canonicalize()
+        .map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// Says where a run keeps its results and, unless another path is given, writes its page.
@@ -182,9 +209,7 @@ fn upgrade_shown(old_binary: Option<&Path>) -> Result<Command, String> {
 /// Builds both binaries; returns the command that upgrades a cluster from one to the other.
 fn upgrade(old_binary: Option<&Path>, log: &Path, deadline: Duration) -> Result<Command, String> {
     let old = match old_binary {
-        Some(path) => path
-            .canonicalize()
-            .map_err(|e| format!("{}: {e}", path.display()))?,
+        Some(path) => existing(path)?,
         None => upgrade::old_binary(log, deadline)?,
     };
     run_logged(&mut build_tested(), log, deadline)?;
@@ -222,10 +247,12 @@ fn runs(
     if let Some(program) = librdkafka {
         runs.arg("--librdkafka").arg(program);
     }
-    if kafka::is_there() {
-        let this = std::env::current_exe();
-        let this = this.map_err(|e| format!("this program has no path: {e}"))?;
-        runs.arg("--kafka").arg(this);
+    if let Some(program) = foreign::go_transactions() {
+        runs.arg("--go-transactions").arg(program);
+    }
+    // That run chooses its own release of Kafka, or none.
+    if name != TRANSACTIONS && kafka::is_there() {
+        runs.arg("--kafka").arg(kafka::task_runner()?);
     }
     if in_ci() {
         runs.arg("--strict");

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-const DRIVERS_MAX: Duration = Duration::from_secs(540);
+const DRIVERS_MAX: Duration = Duration::from_secs(720);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
@@ -76,6 +76,8 @@ pub(crate) struct Options {
     pub(crate) record: bool,
     /// Whether to leave out the tests that also run against three nodes.
     pub(crate) single_node_only: bool,
+    /// Whether to leave out the long tests, as the gate does.
+    pub(crate) is_short: bool,
 }
 
 /// For a person: the drivers' lines go to standard output.
@@ -97,6 +99,7 @@ pub(crate) fn run_shown(
         only,
         record,
         single_node_only: false,
+        is_short: false,
     };
     let result = run(&options, &log);
     print!("{}", std::fs::read_to_string(&log).unwrap_or_default());
@@ -298,6 +301,9 @@ fn drive_python(
     }
     if options.single_node_only {
         drivers.arg("--single-node-only");
+    }
+    if options.is_short {
+        drivers.arg("--short");
     }
     if let Some(secured) = secured {
         drivers.args(["--secured", secured]);

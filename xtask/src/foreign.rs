@@ -18,6 +18,7 @@ pub(crate) fn ready() -> bool {
         "go/oldsarama",
         "go/kafkago",
         "go/secured",
+        "go/transactions",
         "kafka_python_own/installed.txt",
     ];
     let clients = target().join("clients");
@@ -27,6 +28,11 @@ pub(crate) fn ready() -> bool {
 /// The franz-go program of the chaos run, once it is built.
 pub(crate) fn franz() -> Option<PathBuf> {
     Some(places("go").1.join("franz")).filter(|program| program.is_file())
+}
+
+/// The Go program with transactions, once it is built.
+pub(crate) fn go_transactions() -> Option<PathBuf> {
+    Some(places("go").1.join("transactions")).filter(|program| program.is_file())
 }
 
 /// kafkajs and its codecs.
@@ -63,6 +69,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
             "./kafkago",
             "./franz",
             "./secured",
+            "./transactions",
         ])
         .current_dir(&sources);
     run_logged(&mut go, log, STEP_MAX)

@@ -331,6 +331,11 @@ pub(crate) fn is_there() -> bool {
     setup::kafka_libs().is_some() && process::installed("java")
 }
 
+/// This program, for others that prepare Kafka's nodes with `kafka commands`.
+pub(crate) fn task_runner() -> Result<PathBuf, String> {
+    std::env::current_exe().map_err(|e| format!("this program has no path: {e}"))
+}
+
 /// Java on Kafka's class path.
 fn java(new: fn(&'static str) -> Command) -> Result<Command, String> {
     let libs = setup::kafka_libs().ok_or("Kafka's jars are missing: `cargo xtask setup`")?;

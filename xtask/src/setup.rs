@@ -86,7 +86,7 @@ pub(crate) fn run_shown(system: bool) -> Result<(), String> {
 /// Sets up all parts. Outside CI a part that cannot be had is noted in the log, not an error.
 pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
     run_logged(&mut cargo(["fetch", "--locked"]), log, STEP_MAX)?;
-    let parts: [(&str, Part); 8] = [
+    let parts: [(&str, Part); 9] = [
         ("system packages", &|log| packages(log, system || in_ci())),
         ("clients of others in Python", &|log| {
             venv(
@@ -100,6 +100,7 @@ pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
             foreign::kafka_python_own(&python, log)
         }),
         ("Kafka's tools", &kafka),
+        ("Java clients, Kafka Streams and Connect", &java_clients),
         ("kafkajs", &foreign::kafkajs),
         ("clients in Go", &foreign::go),
         ("clients around librdkafka", &|log| {
@@ -217,17 +218,32 @@ fn kafka(log: &Path) -> Result<(), String> {
 
 /// Installs the pom's artifacts of a Kafka release.
 pub(crate) fn kafka_release(version: &str, log: &Path) -> Result<(), String> {
-    let pinned = root().join("tests/clients/pom.xml");
-    let text =
-        std::fs::read_to_string(&pinned).map_err(|e| format!("{}: {e}", pinned.display()))?;
-    let text = text.replace(KAFKA_VERSION, version);
-    let folder = kafka_folder(version);
+    let text = read_pom("pom.xml")?.replace(KAFKA_VERSION, version);
+    install_jars(&text, &kafka_folder(version), log)
+}
+
+/// The further releases of the Java client, and Kafka Connect, as the poms in `tests/clients/maven` pin them.
+fn java_clients(log: &Path) -> Result<(), String> {
+    for name in ["java-3.9", "java-4.4", "connect-4.3"] {
+        let text = read_pom(&format!("maven/{name}.xml"))?;
+        install_jars(&text, &target().join("clients").join(name), log)?;
+    }
+    Ok(())
+}
+
+fn read_pom(name: &str) -> Result<String, String> {
+    let path = root().join("tests/clients").join(name);
+    std::fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+/// Installs the artifacts of a pom in `libs` below the folder.
+fn install_jars(text: &str, folder: &Path, log: &Path) -> Result<(), String> {
     let stamp = folder.join("pom.xml");
     if std::fs::read_to_string(&stamp).is_ok_and(|installed| installed == text) {
         return Ok(());
     }
-    let _ = std::fs::remove_dir_all(&folder);
-    create_dir(&folder)?;
+    let _ = std::fs::remove_dir_all(folder);
+    create_dir(folder)?;
     let pom = folder.join("wanted.xml");
     std::fs::write(&pom, text).map_err(|e| format!("{}: {e}", pom.display()))?;
     let mut maven = command("mvn");

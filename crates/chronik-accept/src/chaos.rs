@@ -8,6 +8,8 @@
 //! Faults come in rounds, each with every kind once; the first round always completes. The seed
 //! determines the faults, but not the timing of the processes.
 //!
+//! With `--transactions` it runs the workload of `chaos/transactions.rs` instead.
+//!
 //! Checks I1, I2, I7, I9 and I12. Absent: network partitions and disk faults, which the simulation
 //! has; compacted topics; throughput.
 
@@ -16,6 +18,7 @@ mod fault;
 mod ledger;
 mod report;
 mod system;
+mod transactions;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,6 +30,7 @@ use rand::{Rng, SeedableRng};
 use self::fault::Kind;
 use self::report::Injected;
 use self::system::System;
+use self::transactions::Application;
 use crate::Failure;
 use crate::setup::block_on;
 
@@ -58,6 +62,22 @@ pub struct Options {
     /// The program built from tests/clients/go/franz
     #[arg(long)]
     franz: PathBuf,
+    /// The directory target/clients
+    #[arg(long)]
+    installed: PathBuf,
+    /// Run applications that use transactions
+    #[arg(long)]
+    transactions: bool,
+    /// With --transactions: which applications
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "librdkafka,java,franz-go"
+    )]
+    applications: Vec<Application>,
+    /// With --transactions: run three nodes of Kafka, which this task runner prepares
+    #[arg(long, value_name = "PROGRAM")]
+    against_kafka: Option<PathBuf>,
 }
 
 /// Runs to the end or to the first failure. Returns a summary, or the report of what went wrong.
@@ -67,6 +87,9 @@ pub fn run(options: &Options) -> Result<String, Failure> {
     println!("chaos: seed {seed}, {} s", options.seconds);
     let _ = std::fs::remove_dir_all(&options.work);
     std::fs::create_dir_all(&options.work).map_err(Failure::io(options.work.display()))?;
+    if options.transactions {
+        return block_on(transactions::run(options, seed));
+    }
     block_on(async {
         let mut system = System::start(options, seed).await?;
         let mut faults = Vec::new();
@@ -77,7 +100,8 @@ pub fn run(options: &Options) -> Result<String, Failure> {
         }
         let anomalies = ledger.finish(&options.work);
         if !anomalies.is_empty() {
-            let report = report::failure(&anomalies, &faults, seed, &options.work);
+            let flags = format!("--seed {seed}");
+            let report = report::failure(&anomalies, &faults, &flags, &options.work);
             return Err(Failure::new(report));
         }
         let data = options.work.join(system::DATA);

@@ -46,7 +46,7 @@ pub(crate) struct Cluster {
     /// The processes.
     pub(crate) nodes: chronik_testkit::Cluster,
     logs: PathBuf,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Cluster {
@@ -89,13 +89,18 @@ impl Cluster {
             name,
             nodes,
             logs,
-            _folder: folder,
+            folder,
         })
     }
 
     /// The prefix of its log files, which differs between the systems.
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Leaves the data directories behind when the cluster is dropped.
+    pub(crate) fn keep_data(&mut self) {
+        self.folder.disable_cleanup(true);
     }
 
     /// Starts a node and returns at once.

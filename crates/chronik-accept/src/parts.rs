@@ -15,6 +15,7 @@ mod recovery;
 mod rest;
 mod restart;
 mod start;
+mod transactions;
 mod upgrade;
 mod windows;
 
@@ -56,6 +57,12 @@ pub const RUNS: &[Run] = &[
         of: "a cluster of three nodes",
         notes: cluster::NOTES,
         parts: cluster::PARTS,
+    },
+    Run {
+        name: "transactions",
+        of: "transactions",
+        notes: transactions::NOTES,
+        parts: transactions::PARTS,
     },
     Run {
         name: "upgrade",

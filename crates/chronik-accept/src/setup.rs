@@ -45,11 +45,11 @@ impl Size {
 }
 
 /// Where a part runs, and with what.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Setup {
     /// The binary to accept.
     pub chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from.
+    /// The binary that the run `upgrade` starts from, and that `transactions` compares with.
     pub old_chronik: Option<PathBuf>,
     /// A folder on a real disk; parts make folders of their own in it and remove them.
     pub work: PathBuf,
@@ -57,6 +57,8 @@ pub struct Setup {
     pub repository: PathBuf,
     /// The program around librdkafka, where it could be built.
     pub librdkafka: Option<PathBuf>,
+    /// The program built from `tests/clients/go/transactions`.
+    pub go_transactions: Option<PathBuf>,
     /// The program that prepares a real Kafka, where there is one.
     pub kafka: Option<PathBuf>,
     /// Whether nodes of it take the place of the binary's, to try the runs themselves.
@@ -65,7 +67,7 @@ pub struct Setup {
     pub own_network: bool,
     /// Whether a missing tool or right is a failure instead of a skip, as in CI.
     pub strict: bool,
-    /// Whether the long form leaves Kafka out and repeats a fault less often.
+    /// Whether the long form has fewer repetitions; the run `cluster` also leaves Kafka out.
     pub quick: bool,
 }
 
@@ -124,16 +126,8 @@ impl Setup {
     #[cfg(test)]
     pub(crate) fn bare(strict: bool) -> Self {
         Self {
-            chronik: "chronik".into(),
-            old_chronik: None,
-            work: "work".into(),
-            repository: ".".into(),
-            librdkafka: None,
-            kafka: None,
-            against_kafka: false,
-            own_network: false,
             strict,
-            quick: false,
+            ..Self::default()
         }
     }
 }

@@ -56,11 +56,11 @@ TOOLS = {
     "kafka-e2e-latency": "EndToEndLatency", "kafka-streams-application-reset": "StreamsResetter",
     "kafka-verifiable-producer": "VerifiableProducer", "kafka-verifiable-consumer": "VerifiableConsumer",
     "kafka-leader-election": "LeaderElectionCommand", "kafka-delegation-tokens": "DelegationTokenCommand",
-    "kafka-log-compaction-tester": "LogCompactionTester",
+    "kafka-log-compaction-tester": "LogCompactionTester", "kafka-transactions": "TransactionsCommand",
     "kafka-features": "FeatureCommand", "kafka-reassign-partitions": "reassign.ReassignPartitionsCommand",
 }
 # They want the server before their own command.
-SERVER_FIRST = ["kafka-features", "kafka-metadata-quorum"]
+SERVER_FIRST = ["kafka-features", "kafka-metadata-quorum", "kafka-transactions"]
 # They end their virtual machine themselves.
 ALONE = ["kafka-verifiable-producer", "kafka-verifiable-consumer"]
 

@@ -6,7 +6,7 @@ use crate::{rdkafka, setup};
 use std::path::PathBuf;
 
 /// The release of Kafka that is measured unless another is named.
-const KAFKA_COMPARED: &str = "4.4.0";
+pub(super) const KAFKA_COMPARED: &str = "4.4.0";
 
 #[derive(clap::Args, Default)]
 pub(crate) struct Compare {

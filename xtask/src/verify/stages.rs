@@ -165,11 +165,31 @@ pub(super) const STAGES: &[Stage] = &[
         run: variants,
     },
     Stage {
+        name: "transactions",
+        about: "exactly once under faults: three client libraries, Kafka Streams and Connect",
+        after: &[
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos",
+        ],
+        is_long: true,
+        minutes_max: 35,
+        run: |run| with_clients(run, || chaos::run_transactions(&run.log, run.deadline)),
+    },
+    Stage {
         name: "accept",
         about: "the acceptance runs with small counts",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
-            "doc", "variants",
+            "setup",
+            "build",
+            "test",
+            "cluster",
+            "clients",
+            "crash",
+            "chaos",
+            "sim",
+            "clippy",
+            "doc",
+            "variants",
+            "transactions",
         ],
         is_long: true,
         minutes_max: 15,
@@ -179,8 +199,19 @@ pub(super) const STAGES: &[Stage] = &[
         name: "upgrade",
         about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
-            "doc", "variants", "accept",
+            "setup",
+            "build",
+            "test",
+            "cluster",
+            "clients",
+            "crash",
+            "chaos",
+            "sim",
+            "clippy",
+            "doc",
+            "variants",
+            "transactions",
+            "accept",
         ],
         is_long: true,
         minutes_max: 30,
@@ -319,14 +350,22 @@ fn clients(run: &Run, cluster: bool) -> Result<(), String> {
         record: false,
         // The others have just run against three nodes.
         single_node_only: !cluster && !run.is_full,
+        is_short: !run.is_full,
     };
     clients::run(&options, &run.log)
 }
 
 fn chaos(run: &Run) -> Result<(), String> {
+    with_clients(run, || {
+        chaos::run_stage(run.is_full, &run.log, run.deadline)
+    })
+}
+
+/// Runs a chaos stage, or skips it by name where its clients are missing.
+fn with_clients(run: &Run, stage: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     match chaos::clients() {
         Err(missing) if !in_ci() => append(&run.log, &format!("skipped suite chaos: {missing}")),
-        _ => chaos::run_stage(run.is_full, &run.log, run.deadline),
+        _ => stage(),
     }
 }
 

@@ -21,7 +21,7 @@ struct Args {
     /// The binary to accept
     #[arg(long)]
     chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from
+    /// The binary that the run `upgrade` starts from, and that `transactions` compares with
     #[arg(long)]
     old_chronik: Option<PathBuf>,
     /// The checkout
@@ -42,6 +42,9 @@ struct Args {
     /// The program in tests/clients/rdkafka
     #[arg(long, value_name = "PROGRAM")]
     librdkafka: Option<PathBuf>,
+    /// The program in tests/clients/go/transactions
+    #[arg(long, value_name = "PROGRAM")]
+    go_transactions: Option<PathBuf>,
     /// The task runner, where there is a real Kafka that it can prepare
     #[arg(long, value_name = "PROGRAM")]
     kafka: Option<PathBuf>,
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
         work: args.work.clone(),
         repository: args.repository.clone(),
         librdkafka: args.librdkafka.clone(),
+        go_transactions: args.go_transactions.clone(),
         kafka: args.kafka.clone(),
         against_kafka: args.against_kafka,
         own_network: args.own_network,

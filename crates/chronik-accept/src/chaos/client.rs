@@ -58,12 +58,8 @@ impl Library {
                 python
             }
             Self::Java => {
-                let mut java = supervised("java");
-                java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
-                    .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
-                    .arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
-                    // The JVM's own warnings would go to standard output.
-                    .args(["-Xlog:disable", "-Xlog:all=warning:stderr", "-cp"])
+                let mut java = java();
+                java.arg("-cp")
                     .arg(options.kafka_libs.join("*"))
                     .arg(options.sources.join("Chaos.java"));
                 java
@@ -71,6 +67,17 @@ impl Library {
             Self::FranzGo => supervised(&options.franz),
         }
     }
+}
+
+/// A small JVM that logs to standard error.
+pub(super) fn java() -> Command {
+    let mut java = supervised("java");
+    java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
+        .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
+        .arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
+        // The JVM's own warnings would go to standard output.
+        .args(["-Xlog:disable", "-Xlog:all=warning:stderr"]);
+    java
 }
 
 impl fmt::Display for Library {

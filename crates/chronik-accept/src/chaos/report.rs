@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::client::Library;
-use super::fault::{Fault, Kind};
+use super::fault::Kind;
 use super::ledger::{Anomaly, Ledger};
 
 /// How many faults before the first anomaly are shown, and how many further anomalies.
@@ -13,17 +13,17 @@ const CONTEXT: usize = 4;
 
 /// A fault and when it began.
 #[derive(Debug)]
-pub(super) struct Injected {
+pub(super) struct Injected<K = Kind> {
     /// Since the start of the run.
     at: Duration,
     /// Since 1970, to find the moment in the logs.
     wall: Duration,
-    kind: Kind,
+    kind: K,
     description: String,
 }
 
-impl Injected {
-    pub(super) fn now(at: Duration, kind: Kind, fault: &Fault) -> Self {
+impl<K> Injected<K> {
+    pub(super) fn now(at: Duration, kind: K, fault: &impl fmt::Debug) -> Self {
         Self {
             at,
             wall: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
@@ -33,7 +33,7 @@ impl Injected {
     }
 }
 
-impl fmt::Display for Injected {
+impl<K> fmt::Display for Injected<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (at, wall) = (self.at.as_secs_f64(), self.wall.as_secs());
         let (hours, minutes, seconds) = (wall / 3600 % 24, wall / 60 % 60, wall % 60);
@@ -45,13 +45,18 @@ impl fmt::Display for Injected {
     }
 }
 
-pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
-    let count = |kind| {
-        let count = faults.iter().filter(|fault| fault.kind == kind).count();
+/// The number of faults, in all and of each kind.
+pub(super) fn counts<K: PartialEq + fmt::Debug>(faults: &[Injected<K>], kinds: &[K]) -> String {
+    let count = |kind: &K| {
+        let count = faults.iter().filter(|fault| fault.kind == *kind).count();
         format!("{count} {kind:?}")
     };
-    let kinds = Kind::ALL.map(count).join(", ");
-    let mut text = format!("{} faults: {kinds}", faults.len());
+    let kinds: Vec<String> = kinds.iter().map(count).collect();
+    format!("{} faults: {}", faults.len(), kinds.join(", "))
+}
+
+pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
+    let mut text = counts(faults, &Kind::ALL);
     for library in Library::ALL {
         let work = ledger.work(library);
         let acked: u64 = work.acked.values().sum();
@@ -64,11 +69,11 @@ pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
     text
 }
 
-/// `anomalies` is sorted by time and not empty.
-pub(super) fn failure(
+/// `anomalies` is sorted by time and not empty. `flags` repeat the run.
+pub(super) fn failure<K>(
     anomalies: &[Anomaly],
-    faults: &[Injected],
-    seed: u64,
+    faults: &[Injected<K>],
+    flags: &str,
     work: &Path,
 ) -> String {
     let line = |anomaly: &Anomaly| format!("{:7.1} s  {}", anomaly.at.as_secs_f64(), anomaly.text);
@@ -82,6 +87,6 @@ pub(super) fn failure(
     lines.push(format!("further anomalies: {}", anomalies.len() - 1));
     lines.extend(anomalies[1..].iter().take(CONTEXT).map(line));
     lines.push(format!("logs and data: {}", work.display()));
-    lines.push(format!("the same faults: cargo xtask chaos --seed {seed}"));
+    lines.push(format!("the same faults: cargo xtask chaos {flags}"));
     lines.join("\n")
 }

@@ -35,14 +35,14 @@ const MEMBERS: [u32; 3] = [STEADY_MEMBERS[0], STEADY_MEMBERS[1], RECREATED_MEMBE
 const FINAL_READER: u32 = 1;
 
 /// A rebalance can wait for a session of 45 s, the clients' default, and the next fault can repeat that.
-const PATIENCE: Duration = Duration::from_secs(150);
+pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 /// No fault begins while a record has been outstanding for longer. Each failover restarts the session
 /// of a dead member, so an unbroken series of faults could use up `PATIENCE` in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// All settings of the nodes that are not defaults.
-const SETTINGS: [(&str, &str); 5] = [
+pub(super) const SETTINGS: [(&str, &str); 5] = [
     // Otherwise a producer would create the deleted topic again.
     ("auto.create.topics.enable", "false"),
     ("group.initial.rebalance.delay.ms", "300"),

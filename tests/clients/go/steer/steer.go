@@ -26,6 +26,13 @@ type Words struct {
 	Count      int      `json:"count"`
 	Idempotent bool     `json:"idempotent"`
 	Records    []Record `json:"records"`
+	// For transactions; suites/transactions.py describes them.
+	Producer  string `json:"producer"`
+	ID        string `json:"id"`
+	TimeoutMs int    `json:"timeout_ms"`
+	Value     string `json:"value"`
+	Output    string `json:"output"`
+	Committed bool   `json:"committed"`
 }
 
 // Record is one record; nil bytes are null.

@@ -1,0 +1,104 @@
+//! What transactions must reach on three nodes, measured with franz-go (`tests/clients/go/transactions`).
+
+mod commit;
+mod plain;
+mod takeover;
+
+use std::process::Command;
+use std::time::Duration;
+
+use chronik_testkit::process::supervised;
+
+use super::Part;
+use crate::cluster::{Cluster, System};
+use crate::{Failure, Setup, Size};
+
+/// The levels of `transaction.version` whose protocols are measured.
+const PROTOCOLS: [u8; 2] = [1, 2];
+const PARTITIONS: i32 = 12;
+
+pub(super) const NOTES: &str = "\
+The client is franz-go, with the Java client's retry backoff of 100 ms; for protocol 1 it is limited to the
+API versions of Kafka 3.9. A transaction writes 10 records of 1 KiB to three of 12 partitions, which have three
+replicas and `min.insync.replicas=2`. Its latency lasts from the first record to the response to the commit.
+
+Chronik runs with `quorum-fsync`. Three nodes of Kafka run on the same machine with their defaults, so without
+fsync, and are warmed up first. The runs of the two alternate, and the system that is not measured idles.
+
+";
+
+pub(super) const PARTS: &[Part] = &[
+    Part {
+        name: "commit",
+        about: "the latency and the rate of transactions beside Kafka's",
+        run: commit::run,
+    },
+    Part {
+        name: "takeover",
+        about: "from kill -9 of the transaction coordinator to the next commit",
+        run: takeover::run,
+    },
+    Part {
+        name: "plain",
+        about: "produce and fetch without transactions beside an older binary",
+        run: plain::run,
+    },
+];
+
+/// The value for the long, the quick or the short form.
+fn pick<T>(setup: &Setup, size: Size, [long, quick, short]: [T; 3]) -> T {
+    size.pick(if setup.quick { quick } else { long }, short)
+}
+
+async fn start(setup: &Setup, system: System, name: &str) -> Result<Cluster, Failure> {
+    let mut cluster = Cluster::of(setup, system, name)?;
+    cluster.start_all()?;
+    cluster.whole().await?;
+    Ok(cluster)
+}
+
+/// The load program with these arguments, against a cluster.
+fn load(setup: &Setup, cluster: &Cluster, arguments: &str) -> Result<Command, Failure> {
+    let missing = || Failure::new("the Go clients are not built: run `cargo xtask setup`");
+    let mut load = supervised(setup.go_transactions.as_ref().ok_or_else(missing)?);
+    load.args(arguments.split(' ')).arg(cluster.bootstrap());
+    Ok(load)
+}
+
+/// Producers that run one transaction after the other. Their ids are `TOPIC-0` and so on.
+#[derive(Clone, Copy, Debug)]
+struct Producers {
+    protocol: u8,
+    count: usize,
+    /// Between two transactions of a producer.
+    pause_ms: u64,
+}
+
+impl Producers {
+    fn arguments(self, topic: &str, duration: Duration) -> String {
+        let (protocol, count, pause_ms) = (self.protocol, self.count, self.pause_ms);
+        let duration_ms = duration.as_millis();
+        format!("commit {topic} {PARTITIONS} {protocol} {count} {pause_ms} {duration_ms}")
+    }
+}
+
+/// A committed transaction, with times since 1970.
+#[derive(Clone, Copy, Debug)]
+struct Committed {
+    begun: Duration,
+    /// When its records were acknowledged.
+    flushed: Duration,
+    ended: Duration,
+}
+
+impl Committed {
+    fn parse(line: &str) -> Option<Self> {
+        let mut times = line.strip_prefix("committed ")?.split(' ');
+        let mut next = || times.next()?.parse().ok().map(Duration::from_micros);
+        Some(Self {
+            begun: next()?,
+            flushed: next()?,
+            ended: next()?,
+        })
+    }
+}

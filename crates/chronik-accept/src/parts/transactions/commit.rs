@@ -1,0 +1,129 @@
+//! The latency of one producer's transactions and the rate of 16 producers, in both protocols.
+//!
+//! Latency is measured with and without a pause, because a transaction that directly follows another
+//! waits for that one's markers.
+
+use std::time::Duration;
+
+use super::{Committed, PARTITIONS, PROTOCOLS, Producers, load, pick, start};
+use crate::cluster::{Cluster, System};
+use crate::latencies::Latencies;
+use crate::parts::{interleaved, millis};
+use crate::setup::{block_on, progress};
+use crate::{Failure, Outcome, Setup, Size, tools};
+
+const TOPIC: &str = "commit";
+const MANY_PRODUCERS: usize = 16;
+const PAUSE_MS: u64 = 10;
+
+pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    block_on(measure(setup, size))
+}
+
+async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    let [rounds, seconds, kafka_warmup_seconds] =
+        pick(setup, size, [[4, 8, 60], [2, 3, 15], [1, 1, 0]]);
+    let mut systems = vec![(System::Chronik, 1)];
+    if size == Size::Long && setup.kafka.is_some() {
+        systems.push((System::Kafka, kafka_warmup_seconds));
+    }
+    let mut clusters = Vec::new();
+    for (system, warmup_seconds) in systems {
+        progress(format_args!("warming up {system:?}"));
+        let cluster = start(setup, system, TOPIC).await?;
+        cluster.create(TOPIC, PARTITIONS).await?;
+        for protocol in PROTOCOLS {
+            let [.., many] = workloads(protocol);
+            transact(setup, &cluster, many, warmup_seconds)?;
+        }
+        clusters.push(cluster);
+    }
+    let mut outcome = Outcome::default();
+    for producers in PROTOCOLS.into_iter().flat_map(workloads) {
+        progress(format_args!("{producers:?}"));
+        let mut committed = vec![Vec::new(); clusters.len()];
+        for at in interleaved(clusters.len(), rounds) {
+            committed[at].extend(transact(setup, &clusters[at], producers, seconds)?);
+        }
+        match producers.count {
+            1 => add_latencies(&mut outcome, producers, &committed)?,
+            _ => add_rate(&mut outcome, producers, &committed, rounds * seconds),
+        }
+    }
+    Ok(outcome)
+}
+
+fn workloads(protocol: u8) -> [Producers; 3] {
+    [(1, PAUSE_MS), (1, 0), (MANY_PRODUCERS, 0)].map(|(count, pause_ms)| Producers {
+        protocol,
+        count,
+        pause_ms,
+    })
+}
+
+/// The cluster is healthy, so every transaction must commit.
+fn transact(
+    setup: &Setup,
+    cluster: &Cluster,
+    producers: Producers,
+    seconds: usize,
+) -> Result<Vec<Committed>, Failure> {
+    let arguments = producers.arguments(TOPIC, Duration::from_secs(seconds as u64));
+    let output = tools::run(&mut load(setup, cluster, &arguments)?)?;
+    let failed = |line| Failure::new(format!("{line}; {}", cluster.log_hint()));
+    let parse = |line| Committed::parse(line).ok_or_else(|| failed(line));
+    output.lines().map(parse).collect()
+}
+
+/// `committed` has Chronik's transactions, and then Kafka's if it took part.
+fn add_latencies(
+    outcome: &mut Outcome,
+    producers: Producers,
+    committed: &[Vec<Committed>],
+) -> Result<(), Failure> {
+    let since = |start: fn(&Committed) -> Duration| -> Result<Vec<Latencies>, Failure> {
+        let latency = |one: &Committed| one.ended.saturating_sub(start(one));
+        let latencies = |all: &Vec<Committed>| Latencies::new(all.iter().map(latency).collect());
+        committed.iter().map(latencies).collect()
+    };
+    let (whole, end_txn) = (since(|one| one.begun)?, since(|one| one.flushed)?);
+    let (protocol, pause_ms, count) = (producers.protocol, producers.pause_ms, committed[0].len());
+    for percent in [50, 99] {
+        let what = format!(
+            "protocol {protocol}, one producer, {pause_ms} ms between transactions: p{percent} of {count}"
+        );
+        let text = |at: usize| {
+            let [whole, end_txn] = [&whole, &end_txn].map(|of| millis(of[at].percentile(percent)));
+            format!("{whole} (EndTxn alone: {end_txn})")
+        };
+        match whole.get(1) {
+            Some(kafka) => outcome.judge(
+                what,
+                format!("at most Kafka's {}", text(1)),
+                text(0),
+                whole[0].percentile(percent) <= kafka.percentile(percent),
+            ),
+            None => outcome.figure(what, text(0)),
+        }
+    }
+    Ok(())
+}
+
+fn add_rate(
+    outcome: &mut Outcome,
+    producers: Producers,
+    committed: &[Vec<Committed>],
+    seconds: usize,
+) {
+    let (protocol, count) = (producers.protocol, producers.count);
+    let what = format!("protocol {protocol}, {count} producers: transactions per second");
+    let rate = |all: &Vec<Committed>| (all.len() / seconds).to_string();
+    let ours = &committed[0];
+    match committed.get(1) {
+        Some(kafka) => {
+            let target = format!("at least Kafka's {}", rate(kafka));
+            outcome.judge(what, target, rate(ours), ours.len() >= kafka.len());
+        }
+        None => outcome.figure(what, rate(ours)),
+    }
+}

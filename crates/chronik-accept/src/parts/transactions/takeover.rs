@@ -1,0 +1,101 @@
+//! `kill -9` of the transaction coordinator under one producer's load.
+//!
+//! The time lasts until the commit of the first transaction that began after the kill. The killed node
+//! also leads a third of the topic's partitions, and may be the controller.
+
+use std::io::{BufRead, BufReader};
+use std::process::{ChildStdout, Stdio};
+use std::time::{Duration, SystemTime};
+
+use chronik_client::Connection;
+use chronik_protocol::generated::FindCoordinatorRequest;
+
+use super::{Committed, PARTITIONS, PROTOCOLS, Producers, load, pick, start};
+use crate::cluster::{Cluster, NODES, System};
+use crate::latencies::Latencies;
+use crate::load::connect;
+use crate::requests::GIVE_UP;
+use crate::setup::{block_on, progress};
+use crate::{Failure, Outcome, Setup, Size};
+
+const TOPIC: &str = "takeover";
+const NEXT_COMMIT_MAX: Duration = Duration::from_millis(1500);
+const COMMITS_BEFORE_KILL: usize = 50;
+
+pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    block_on(measure(setup, size))
+}
+
+async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    let kills = pick(setup, size, [10, 3, 1]);
+    let mut cluster = start(setup, System::Chronik, TOPIC).await?;
+    cluster.create(TOPIC, PARTITIONS).await?;
+    let mut outcome = Outcome::default();
+    for protocol in PROTOCOLS {
+        let producers = Producers {
+            protocol,
+            count: 1,
+            pause_ms: 5,
+        };
+        let mut times = Vec::new();
+        for _ in 0..kills {
+            let mut load = load(setup, &cluster, &producers.arguments(TOPIC, GIVE_UP))?;
+            let child = load.stdout(Stdio::piped()).spawn();
+            let mut child = child.map_err(Failure::io("cannot start the load"))?;
+            let output = child.stdout.take().expect("it is piped");
+            let killed = kill_coordinator(&mut cluster, output).await;
+            let _ = child.kill();
+            let _ = child.wait();
+            let (node, time) = killed?;
+            times.push(time);
+            cluster.start(node)?;
+            cluster.whole().await?;
+            let admin = connect(&cluster.bootstrap()).await?;
+            admin.elect_leaders(false, None).await?;
+        }
+        let times = Latencies::new(times)?;
+        outcome.judge(
+            format!(
+                "protocol {protocol}: from `kill -9` of the coordinator to the next commit, median of {kills}"
+            ),
+            "always within 1.5 s",
+            times.told(50),
+            times.percentile(100) <= size.bound(NEXT_COMMIT_MAX),
+        );
+    }
+    Ok(outcome)
+}
+
+/// Returns the killed node and the time until the next commit.
+async fn kill_coordinator(
+    cluster: &mut Cluster,
+    output: ChildStdout,
+) -> Result<(i32, Duration), Failure> {
+    let ended = format!("the load ended without a commit; {}", cluster.log_hint());
+    let lines = BufReader::new(output).lines().map_while(Result::ok);
+    let mut commits = lines.filter_map(|line| Committed::parse(&line));
+    let steady = commits.nth(COMMITS_BEFORE_KILL);
+    steady.ok_or_else(|| Failure::new(&ended))?;
+    let request = FindCoordinatorRequest {
+        key: format!("{TOPIC}-0").into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    let connection = Connection::connect(cluster.address(NODES[0])).await?;
+    let node = connection.call(&request, 2).await?.node_id;
+    let is_controller = node == cluster.controller().await?;
+    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let killed = now();
+    cluster.kill(node)?;
+    let dead = now();
+    let next = commits.find(|commit| commit.begun > dead);
+    let next = next.ok_or_else(|| Failure::new(ended))?;
+    let time = next.ended.saturating_sub(killed);
+    let role = if is_controller {
+        ", the controller"
+    } else {
+        ""
+    };
+    progress(format_args!("killed node {node}{role}: {time:.0?}"));
+    Ok((node, time))
+}
