@@ -1,4 +1,6 @@
 //! DescribeProducers: v0. A partition's producers and their open transactions (KIP-664).
+//!
+//! Followers respond too: `kafka-transactions find-hanging --broker-id` asks one broker for all its replicas.
 
 use std::ops::RangeInclusive;
 
@@ -31,7 +33,7 @@ impl Handler for DescribeProducers {
             let partitions = topic.partition_indexes.iter().map(|index| {
                 let held = id.and_then(|id| {
                     let partition = context.node.partition(id, PartitionId::new(*index));
-                    let held = partition.and_then(|p| p.positions(None).map(|_| p));
+                    let held = partition.and_then(|p| p.check_online().map(|()| p));
                     held.map_err(|error| of_partition(&error))
                 });
                 let mut response = PartitionResponse {

@@ -294,7 +294,7 @@ impl Partition {
         self.state.lock()
     }
 
-    fn check_online(&self) -> Result<(), PartitionError> {
+    pub(crate) fn check_online(&self) -> Result<(), PartitionError> {
         if self.log.is_offline() {
             return Err(PartitionError::Offline);
         }

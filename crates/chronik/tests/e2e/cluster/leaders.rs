@@ -63,7 +63,7 @@ async fn fetch(connection: &Connection, name: &str, id: Uuid, version: i16) -> H
     hint_of_fetch(&connection.call(&request, version).await.unwrap())
 }
 
-/// What a node answers that has no replica of a partition, by API.
+/// A node's error codes for a partition that it does not lead, by API.
 async fn codes(connection: &Connection, name: &str) -> [(&'static str, Option<ErrorCode>); 4] {
     let offsets = m::ListOffsetsRequest {
         replica_id: -1,
@@ -140,9 +140,11 @@ async fn who_asks_the_wrong_node_is_told_the_right_one() {
             for version in (16..=18).filter(|_| replicas == 1) {
                 assert_eq!(fetch(&connection, name, id, version).await, right);
             }
-            if replicas == 1 {
-                for (api, code) in codes(&connection, name).await {
+            for (api, code) in codes(&connection, name).await {
+                if replicas == 1 {
                     assert_eq!(code, Some(ErrorCode::NotLeaderOrFollower), "{api}");
+                } else if api == "DescribeProducers" {
+                    assert_eq!(code, Some(ErrorCode::None), "a follower's {api}");
                 }
             }
         }
