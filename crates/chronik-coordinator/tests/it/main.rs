@@ -1,4 +1,4 @@
-//! The group coordinator from outside: requests, time and a log in, answers out.
+//! The coordinators from outside: requests, time and a log in, answers out.
 
 mod bench;
 mod joining;
@@ -10,4 +10,5 @@ mod retention;
 mod static_members;
 mod storing;
 mod syncing;
+mod transaction_shard;
 mod transactions;

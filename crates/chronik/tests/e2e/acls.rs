@@ -256,14 +256,18 @@ async fn the_audit_log_escapes_names_omits_values_and_counts_a_flood() {
     admin.0.call(&elect, 2).await;
     node.wait_for_line("change=\"unclean leader election on all topics\"");
     // No other log line lets a client begin a line of its own.
-    let transactional_id = Some("t\nforged".into());
-    let init = m::InitProducerIdRequest {
-        transactional_id,
-        ..Default::default()
+    let id = "t\nforged";
+    let (producer_id, producer_epoch) = every_api::init_transactions(&mut admin, id).await;
+    let add = m::AddOffsetsToTxnRequest {
+        transactional_id: id.into(),
+        producer_id,
+        producer_epoch,
+        group_id: "g".into(),
     };
-    admin.0.call(&init, 4).await;
-    let refused = node.wait_for_line("event=\"transactions_refused\"");
-    assert!(refused.contains("forged"), "{refused}");
+    admin.succeed(&add, 3).await;
+    every_api::init_transactions(&mut admin, id).await;
+    let fenced = node.wait_for_line("event=\"transaction_fenced\"");
+    assert!(fenced.contains("forged"), "{fenced}");
 
     let forged = (0..200).map(|n| format!("g{n}\n\u{1b}[2Jevent=\"ready\"").into());
     let describe = m::DescribeGroupsRequest {

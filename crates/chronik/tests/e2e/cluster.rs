@@ -24,6 +24,7 @@ mod scripts;
 mod status;
 mod throttles;
 mod tls;
+mod transactions;
 mod watch;
 mod workload;
 

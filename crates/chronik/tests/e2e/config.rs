@@ -189,7 +189,7 @@ fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
         ("KAFKA_NUM_PARTITIONS", "2"),
         ("CHRONIK_NUM_PARTITIONS", "4"),
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
-        ("KAFKA_TRANSACTION_STATE_LOG_MIN_ISR", "1"),
+        ("KAFKA_NUM_IO_THREADS", "1"),
         ("CHRONIK_SERVICE_HOST", "127.0.0.1"),
         ("CHRONIK_PORT", "tcp://127.0.0.1:9092"),
         ("CHRONIK_NODEID", "9"),
@@ -198,7 +198,7 @@ fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
     launcher.envs([(OsStr::new("OTHER"), binary), (binary, binary)]);
     let mut node = Node(launcher.spawn().unwrap());
     node.wait_for_line("did you mean CHRONIK_NODE_ID?");
-    node.wait_for_line("no effect: KAFKA_HEAP_OPTS, KAFKA_TRANSACTION_STATE_LOG_MIN_ISR");
+    node.wait_for_line("no effect: KAFKA_HEAP_OPTS, KAFKA_NUM_IO_THREADS");
     node.until_ready();
     assert_eq!(value_of(&node, "3", "log.retention.ms"), "3600000");
     assert_eq!(value_of(&node, "3", "num.partitions"), "4");

@@ -351,6 +351,7 @@ async fn every_advertised_version_is_answered() {
         filters: vec![Default::default()],
     })
     .await;
+    ask_transaction_coordinator(c, a, &mut asked).await;
     ask_authentication(c, a, &mut asked).await;
     ask_groups(c, a, &mut asked, id).await;
 
@@ -467,6 +468,69 @@ async fn ask_groups(
     .await;
     ask_all(c, a, asked, |_| m::DeleteGroupsRequest {
         groups_names: vec!["none".into()],
+    })
+    .await;
+}
+
+async fn ask_transaction_coordinator(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i16>) {
+    use m::add_partitions_to_txn_request::{
+        AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+    };
+    let find = m::FindCoordinatorRequest {
+        key: "t".into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    c.call(&find, 3).await.unwrap();
+    let init = m::InitProducerIdRequest {
+        transactional_id: Some("t".into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    ask_all(c, a, &mut Vec::new(), |_| init.clone()).await;
+    let producer = c.call(&init, 4).await.unwrap();
+    let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
+    let topics = vec![AddPartitionsToTxnTopic {
+        name: TOPIC.into(),
+        partitions: vec![0],
+    }];
+    ask_all(c, a, asked, |version| match version {
+        ..4 => m::AddPartitionsToTxnRequest {
+            transactions: Vec::new(),
+            v3_and_below_transactional_id: "t".into(),
+            v3_and_below_producer_id: producer_id,
+            v3_and_below_producer_epoch: producer_epoch,
+            v3_and_below_topics: topics.clone(),
+        },
+        _ => m::AddPartitionsToTxnRequest {
+            transactions: vec![AddPartitionsToTxnTransaction {
+                transactional_id: "t".into(),
+                producer_id,
+                producer_epoch,
+                verify_only: version == 5,
+                topics: topics.clone(),
+            }],
+            ..Default::default()
+        },
+    })
+    .await;
+    ask_all(c, a, asked, |_| m::AddOffsetsToTxnRequest {
+        transactional_id: "t".into(),
+        producer_id,
+        producer_epoch,
+        group_id: "g".into(),
+    })
+    .await;
+    ask_all(c, a, asked, |_| m::DescribeTransactionsRequest {
+        transactional_ids: vec!["t".into(), "none".into()],
+    })
+    .await;
+    ask_all(c, a, asked, |_| m::ListTransactionsRequest::default()).await;
+    ask_all(c, a, asked, |_| m::EndTxnRequest {
+        transactional_id: "t".into(),
+        producer_id,
+        producer_epoch,
+        committed: true,
     })
     .await;
 }

@@ -33,6 +33,7 @@ mod stalls;
 mod stop;
 mod tls;
 mod traffic;
+mod transactions;
 mod verify;
 mod wire;
 #[cfg(target_os = "linux")]

@@ -145,7 +145,7 @@ async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Creates two topics, and a group with an offset on the first.
+/// Creates two topics, a group with an offset on the first, and a transactional id.
 async fn prepare(admin: &mut Admin) -> Fixture {
     let topic_id = admin.create_topic(TOPIC).await;
     admin.create_topic(rows::UNREAD).await;
@@ -156,7 +156,30 @@ async fn prepare(admin: &mut Admin) -> Fixture {
         errors(&admin.0.call(&commit, 9).await).is_empty()
     })
     .await;
+    init_transactions(admin, rows::TRANSACTIONAL_ID).await;
     fixture
+}
+
+/// Initializes a transactional id; returns its producer id and epoch.
+pub(super) async fn init_transactions(admin: &mut Admin, id: &str) -> (i64, i16) {
+    let find = m::FindCoordinatorRequest {
+        key: id.into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    let init = m::InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let mut response = m::InitProducerIdResponse::default();
+    until(async || {
+        admin.0.call(&find, 3).await;
+        response = admin.0.call(&init, 4).await;
+        response.error_code == 0
+    })
+    .await;
+    (response.producer_id, response.producer_epoch)
 }
 
 async fn check_authorized_operations(client: &mut Socket, grants: &Grants) {

@@ -13,6 +13,7 @@ pub(super) const GROUP: &str = "app-group";
 /// A topic without committed offsets.
 pub(super) const UNREAD: &str = "app-unread";
 pub(super) const DOOMED: &str = "app-doomed";
+pub(super) const TRANSACTIONAL_ID: &str = "app-transactions";
 const MISSING: &str = "app-missing";
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -118,6 +119,7 @@ pub(super) fn all(fixture: &Fixture) -> Vec<Row> {
     records(&mut table, fixture);
     topics(&mut table, fixture);
     groups(&mut table, fixture);
+    transaction_coordinator(&mut table);
     configs(&mut table);
     cluster_apis(&mut table);
     security(&mut table);
@@ -191,6 +193,76 @@ fn records(t: &mut Table, fixture: &Fixture) {
         &[check],
         crate::wire::marker_request(MISSING, 0, (7, 0), false),
     );
+}
+
+/// The timeout and the producer id are invalid, so no transaction starts.
+fn transaction_coordinator(t: &mut Table) {
+    let id = || Str::from(TRANSACTIONAL_ID);
+    let right = |operation| (ResourceType::TransactionalId, operation);
+    let (write, describe) = (|| any(&[right(Write)]), || any(&[right(Describe)]));
+    t.add(
+        3,
+        &[describe()],
+        with!(FindCoordinatorRequest {
+            key: id(),
+            key_type: 1
+        }),
+    );
+    t.add(
+        4,
+        &[write()],
+        with!(InitProducerIdRequest {
+            transactional_id: Some(id())
+        }),
+    );
+    let topics = vec![with!(
+        add_partitions_to_txn_request::AddPartitionsToTxnTopic {
+            name: TOPIC.into(),
+            partitions: vec![0]
+        }
+    )];
+    let transaction = with!(
+        add_partitions_to_txn_request::AddPartitionsToTxnTransaction {
+            transactional_id: id(),
+            producer_id: -2,
+            topics: topics.clone()
+        }
+    );
+    let verify = with!(AddPartitionsToTxnRequest {
+        transactions: vec![transaction]
+    });
+    t.add(4, &[cluster(ClusterAction)], verify);
+    let add = with!(AddPartitionsToTxnRequest {
+        v3_and_below_transactional_id: id(),
+        v3_and_below_producer_id: -2,
+        v3_and_below_topics: topics
+    });
+    t.add(3, &[write(), topic(Write)], add);
+    let add = with!(AddOffsetsToTxnRequest {
+        transactional_id: id(),
+        producer_id: -2,
+        group_id: GROUP.into()
+    });
+    t.add(3, &[write(), group(Read)], add);
+    t.add(
+        5,
+        &[write()],
+        with!(EndTxnRequest {
+            transactional_id: id(),
+            producer_id: -2
+        }),
+    );
+    t.add(
+        0,
+        &[describe()],
+        with!(DescribeTransactionsRequest {
+            transactional_ids: vec![id()]
+        }),
+    );
+    let list = m::ListTransactionsRequest::default();
+    t.add_listing(1, &[hidden(&[right(Describe)])], list, |listed| {
+        !listed.transaction_states.is_empty()
+    });
 }
 
 fn topics(t: &mut Table, fixture: &Fixture) {

@@ -1,0 +1,76 @@
+//! Stored samples of `__transaction_state`, written by Kafka 4.3.1's serializer.
+
+use bytes::Bytes;
+use chronik_coordinator::ReplayError;
+use chronik_types::{TransactionResult, TransactionVersion};
+
+use super::*;
+
+const KEY: &str = "00000003617070";
+/// Empty, Ongoing, PrepareCommit with a new producer id, and CompleteCommit, in version 1.
+const VALUES: [&str; 4] = [
+    "000100000000000000017ffe00002710000000000000000003e8ffffffffffffffff00",
+    "000100000000000000017ffe00002710010202740300000000000000010000000000000003e800000000000003e800",
+    "000100000000000000017fff00002710020202740300000000000000010000000000000003e800000000000003e80400080000000000000001010800000000000000020202000203027ffe",
+    "000100000000000000027ffe00002710040100000000000003e800000000000003e8020008000000000000000102020002",
+];
+const ONGOING_V0: &str = "000000000000000000017ffe00002710010000000100017400000002000000000000000100000000000003e800000000000003e8";
+
+fn bytes(hex: &str) -> Bytes {
+    let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte).collect()
+}
+
+fn read(value: Bytes) -> Result<Option<TransactionMetadata>, ReplayError> {
+    let mut shard = TransactionShard::new(settings(0));
+    shard.replay(Some(&bytes(KEY)), Some(&value))?;
+    Ok(shard.get(ID).cloned())
+}
+
+#[test]
+fn a_transaction_is_stored_as_kafka_stores_it() {
+    let mut coordinator = Coordinator::new(settings(32_766));
+    let (producer, version) = (producer(1, 32_766), TransactionVersion::V1);
+    coordinator.advance(Duration::from_secs(1));
+    coordinator.call(ID, init(None));
+    let partitions = vec![partition(0), partition(1)];
+    coordinator.call(
+        ID,
+        Operation::Add {
+            producer,
+            partitions,
+            version,
+        },
+    );
+    assert_eq!(read(bytes(ONGOING_V0)), Ok(coordinator.metadata().cloned()));
+    let (result, version) = (TransactionResult::Commit, TransactionVersion::V2);
+    coordinator.call(
+        ID,
+        Operation::End {
+            producer,
+            result,
+            version,
+        },
+    );
+    coordinator.write_markers();
+    let expected = VALUES.map(|value| Record {
+        key: bytes(KEY),
+        value: Some(bytes(value)),
+    });
+    assert_eq!(coordinator.log, expected);
+    coordinator.fail_over();
+}
+
+#[test]
+fn a_truncated_record_or_an_unknown_state_is_an_error() {
+    let whole = bytes(VALUES[2]);
+    for length in 0..whole.len() {
+        assert!(read(whole.slice(..length)).is_err(), "{length} bytes");
+    }
+    let mut unknown = whole.to_vec();
+    unknown[16] = 9;
+    assert_eq!(
+        read(unknown.into()),
+        Err(ReplayError::UnknownTransactionState(9))
+    );
+}
