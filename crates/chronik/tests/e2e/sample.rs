@@ -4,6 +4,10 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::slice::from_ref;
+
+use chronik_client::{Client, TransactionalProducer};
+use chronik_types::TransactionVersion;
 
 use crate::node::{Node, data_dir};
 
@@ -59,4 +63,18 @@ fn a_directory_of_disk_format_1_is_read_and_written_on() {
     run(chronik, &["log", "check", data.to_str().unwrap()], None);
     let node = start();
     assert_eq!(read(&node, "memory").len(), 51);
+
+    // The sample's feature level is older than transactions.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let init = || {
+        runtime.block_on(async {
+            let client = Client::connect(from_ref(&node.kafka)).await.unwrap();
+            let producer = TransactionalProducer::init(client, "app", Default::default());
+            producer.await.map(|producer| producer.protocol())
+        })
+    };
+    let refused = init().unwrap_err().to_string();
+    assert!(refused.contains("chronik cluster upgrade"), "{refused}");
+    run(chronik, &["cluster", "upgrade"], Some(&node));
+    assert_eq!(init().unwrap(), TransactionVersion::V2);
 }
