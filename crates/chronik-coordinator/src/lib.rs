@@ -52,7 +52,7 @@ pub use request::{
     LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request,
     SyncGroup, TxnOffsetCommit,
 };
-pub use room::GroupMemory;
+pub use room::CoordinatorMemory;
 pub use settings::Settings;
 pub use shard::{Facts, GroupShard, GroupView, MemberView};
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes that the groups of all shards may hold. What the log says is always taken in, and
-/// counted; new members and offsets that would exceed it are refused.
+/// The bytes that all shards of one coordinator may hold. Records of the log are always loaded and
+/// counted; new members, offsets and transactional ids that would exceed it are refused.
 #[derive(Debug)]
-pub struct GroupMemory {
+pub struct CoordinatorMemory {
     max: usize,
     used: AtomicUsize,
 }
 
-impl GroupMemory {
+impl CoordinatorMemory {
     /// Room for `max` bytes.
     pub const fn new(max: usize) -> Self {
         Self {
@@ -44,23 +44,23 @@ impl GroupMemory {
 }
 
 /// A room is equal to itself only.
-impl PartialEq for GroupMemory {
+impl PartialEq for CoordinatorMemory {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
     }
 }
 
-impl Eq for GroupMemory {}
+impl Eq for CoordinatorMemory {}
 
 /// A shard's part of what is used. Given back when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Charge {
-    room: Arc<GroupMemory>,
+    room: Arc<CoordinatorMemory>,
     bytes: usize,
 }
 
 impl Charge {
-    pub(crate) fn new(room: Arc<GroupMemory>) -> Self {
+    pub(crate) fn new(room: Arc<CoordinatorMemory>) -> Self {
         Self { room, bytes: 0 }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::room::GroupMemory;
+use crate::room::CoordinatorMemory;
 
 /// Kafka's broker settings, and our own bounds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,7 +26,7 @@ pub struct Settings {
     pub held_bytes_max: usize,
     /// What the groups of all shards of the node may hold together: members, ids, offsets with
     /// their metadata, events. The shards share it.
-    pub room: Arc<GroupMemory>,
+    pub room: Arc<CoordinatorMemory>,
     /// Members of one group that have an id but have not joined with it yet.
     pub pending_members_max: usize,
     /// Groups of the shard.
@@ -55,7 +55,7 @@ impl Default for Settings {
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check_interval: Duration::from_secs(600),
             held_bytes_max: 64 << 20,
-            room: Arc::new(GroupMemory::new(usize::MAX)),
+            room: Arc::new(CoordinatorMemory::new(usize::MAX)),
             pending_members_max: 10_000,
             groups_max: 200_000,
             offsets_max: 4_000_000,

@@ -31,7 +31,7 @@ pub use request::{
 };
 pub use shard::{FollowUp, TransactionShard};
 
-use crate::GroupMemory;
+use crate::CoordinatorMemory;
 
 /// What the shards of a node share.
 #[derive(Clone, Debug)]
@@ -47,5 +47,5 @@ pub struct Settings {
     /// The epoch of a new producer id: 0, except in tests of epoch exhaustion.
     pub first_epoch: ProducerEpoch,
     /// The budget of all transactional ids and their partitions.
-    pub memory: Arc<GroupMemory>,
+    pub memory: Arc<CoordinatorMemory>,
 }

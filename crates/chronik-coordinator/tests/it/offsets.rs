@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::{
-    CommitPartition, CoordinatorShard, DeleteTopic, FetchTopic, GroupMemory, JoinGroup,
+    CommitPartition, CoordinatorMemory, CoordinatorShard, DeleteTopic, FetchTopic, JoinGroup,
     OffsetCommit, OffsetDelete, OffsetFetch, Reply, Request, Settings, Ticket,
 };
 use chronik_protocol::Str;
@@ -371,7 +371,7 @@ fn an_answer_to_offset_fetch_is_bounded() {
 
 #[test]
 fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
-    let room = Arc::new(GroupMemory::new(20_000));
+    let room = Arc::new(CoordinatorMemory::new(20_000));
     let settings = Settings {
         room: room.clone(),
         ..Settings::default()
@@ -408,13 +408,13 @@ fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
 
 #[test]
 fn groups_that_were_taken_over_beyond_the_room_commit_and_rebalance() {
-    let within = |room: &Arc<GroupMemory>| Settings {
+    let within = |room: &Arc<CoordinatorMemory>| Settings {
         room: room.clone(),
         ..Settings::default()
     };
     let (ample, tight) = (
-        Arc::new(GroupMemory::new(100_000)),
-        Arc::new(GroupMemory::new(15_000)),
+        Arc::new(CoordinatorMemory::new(100_000)),
+        Arc::new(CoordinatorMemory::new(15_000)),
     );
     let mut bench = Bench::with(within(&ample));
     let mut large = commit("orders", 0, 1);

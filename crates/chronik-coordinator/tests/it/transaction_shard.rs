@@ -13,7 +13,7 @@ use chronik_coordinator::transaction::{
     TransactionMetadata, TransactionShard,
 };
 use chronik_coordinator::{
-    Answer, AppendFailed, CoordinatorShard, Decision, GroupMemory, Now, Record, Ticket,
+    Answer, AppendFailed, CoordinatorMemory, CoordinatorShard, Decision, Now, Record, Ticket,
 };
 use chronik_types::{PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName, TopicPartition};
 
@@ -27,7 +27,7 @@ fn settings(first_epoch: i16) -> Settings {
         id_expiration: Duration::from_secs(86_400),
         id_expiration_check_interval: Duration::from_secs(3_600),
         first_epoch: ProducerEpoch::new(first_epoch),
-        memory: Arc::new(GroupMemory::new(1 << 30)),
+        memory: Arc::new(CoordinatorMemory::new(1 << 30)),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use chronik_coordinator::{
-    AppendFailed, CoordinatorShard, DeleteTopic, GroupMemory, OffsetCommit, OffsetDelete, Request,
-    Settings,
+    AppendFailed, CoordinatorMemory, CoordinatorShard, DeleteTopic, OffsetCommit, OffsetDelete,
+    Request, Settings,
 };
 use chronik_types::TransactionResult::{Abort, Commit};
 use chronik_types::{ErrorCode, PartitionId, TopicId, Uuid};
@@ -157,7 +157,7 @@ fn deleting_a_topic_removes_its_pending_offsets_but_not_those_of_its_successor()
 
 #[test]
 fn pending_offsets_are_charged_to_the_memory_budget_until_their_marker() {
-    let memory = Arc::new(GroupMemory::new(10_000));
+    let memory = Arc::new(CoordinatorMemory::new(10_000));
     let mut bench = Bench::with(Settings {
         room: Arc::clone(&memory),
         ..Settings::default()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::{
-    GroupEvent, GroupMemory, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
+    CoordinatorMemory, GroupEvent, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
 };
 use chronik_io::Env;
 use chronik_log::{TransactionalWrite, VerificationGuard};
@@ -47,7 +47,7 @@ impl GroupCoordinator {
             offset_metadata_max: groups.offset_metadata_bytes_max,
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
-            room: Arc::new(GroupMemory::new(bytes)),
+            room: Arc::new(CoordinatorMemory::new(bytes)),
             hash_seed: env.rng.next_u64(),
             ..Settings::default()
         };

@@ -9,7 +9,7 @@ mod metrics;
 use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
-use chronik_coordinator::GroupMemory;
+use chronik_coordinator::CoordinatorMemory;
 use chronik_coordinator::transaction::{
     ListFilter, ListedTransaction, Operation, Producer, ProducerRequest, Reply, Request, Settings,
     TransactionMetadata, TransactionShard, TransactionState,
@@ -49,7 +49,7 @@ impl TransactionCoordinator {
             id_expiration: transactions.id_expiration,
             id_expiration_check_interval: transactions.id_expiration_check_interval,
             first_epoch: transactions.first_epoch,
-            memory: Arc::new(GroupMemory::new(bytes)),
+            memory: Arc::new(CoordinatorMemory::new(bytes)),
         };
         Self {
             runtime: CoordinatorRuntime::new(env, config.node_id, replicas, settings),

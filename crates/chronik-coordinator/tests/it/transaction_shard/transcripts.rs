@@ -282,7 +282,7 @@ fn ids_timeouts_and_transactions_beyond_their_limits_are_refused() {
 
 #[test]
 fn a_full_budget_refuses_new_ids_until_old_ones_expire_and_lets_known_ids_work() {
-    let memory = Arc::new(GroupMemory::new(1 << 20));
+    let memory = Arc::new(CoordinatorMemory::new(1 << 20));
     let mut coordinator = Coordinator::new(Settings {
         memory: Arc::clone(&memory),
         ..settings(0)
