@@ -36,6 +36,7 @@ fn with_authorizer(launcher: &mut Launcher) -> &mut Launcher {
     let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     launcher.setting("authorizer.class.name", class);
     launcher.setting("offsets.topic.num.partitions", "1");
+    launcher.setting("transaction.state.log.num.partitions", "1");
     launcher.setting("allow.everyone.if.no.acl.found", "true")
 }
 

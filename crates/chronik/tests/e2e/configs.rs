@@ -192,7 +192,8 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         broker log.cleaner.io.max.bytes.per.second: DOUBLE 1.7976931348623157E308 - -, here DOUBLE 67108864 - -
         broker log.dirs: LIST null read-only -, here LIST ./chronik-data read-only -
         broker node.id: INT null read-only -, here INT 1 read-only -
-        broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -"#]]
+        broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -
+        broker transaction.state.log.min.isr: INT 2 read-only -, here INT null read-only -"#]]
     .assert_eq(&differences.join("\n"));
     let page = include_str!("../../../../docs/compatibility.md");
     let rows = include_str!("../../../../docs/configurations.md").lines();
