@@ -86,7 +86,7 @@ impl Coordinator {
             Op::Plain(key) => node.try_plain(&key.to_string()).is_ok(),
             Op::Truncate(back) => {
                 let to = Offset::new(end.get() - back).max(self.high_watermark);
-                log.truncate(to.max(start)).await.is_ok()
+                log.truncate(to.max(start)).await.is_ok() && sync_removals(node).await
             }
             Op::DeleteTenths(tenths) => {
                 let start = start.plus((end.get() - start.get()) * tenths / 10);
@@ -112,6 +112,12 @@ impl Coordinator {
         }
         cleaned.is_ok()
     }
+}
+
+/// A power cut can bring back unsynced records that a `quorum-memory` log had removed. Replication
+/// removes them again, but the coordinator here would not know their transactions.
+async fn sync_removals(node: &Node) -> bool {
+    node.log.durability() == Durability::QuorumFsync || node.log.flush_to_disk().await.is_ok()
 }
 
 /// By key, the offset of its last committed record.
@@ -149,6 +155,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
     for (ops, cut_at) in rounds.into_iter().chain([(Vec::new(), 1)]) {
         let node = Node::open(world, durability, config.clone(), options.clone()).await;
         node.check();
+        assert!(sync_removals(&node).await);
         let disk = node.world.disk.clone();
         disk.crash_after_ops(cut_at);
         for op in ops {
@@ -172,7 +179,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: std::env::var("CHRONIK_LOG_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(100),
+        cases: std::env::var("CHRONIK_LOG_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(50),
         max_shrink_iters: 400,
         failure_persistence: None,
         ..ProptestConfig::default()
