@@ -34,6 +34,7 @@ mod stop;
 mod tls;
 mod traffic;
 mod transactions;
+mod txn_commands;
 mod verify;
 mod wire;
 #[cfg(target_os = "linux")]
