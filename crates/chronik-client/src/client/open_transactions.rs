@@ -10,12 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp};
 
 use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
-use crate::{ClientError, Cluster, Topic};
+use crate::{ClientError, Cluster};
 
 /// How long each step waits for a node, so that an unreachable node does not hide the others.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
@@ -146,7 +147,9 @@ impl Client {
             producer_ids: ids.iter().copied().collect(),
             ..TransactionFilter::default()
         };
-        let shards = self.transaction_state_topic().await?;
+        let before = self
+            .refresh(Some(&[TRANSACTION_STATE]), IfMissing::Fail)
+            .await;
         let mut transactions = BTreeMap::new();
         for listed in self.list_transactions(&filter).await? {
             if let Some(described) = self.describe_transaction(&listed.transactional_id).await? {
@@ -154,7 +157,7 @@ impl Client {
             }
         }
         let incomplete = match transactions.len() < ids.len() {
-            true => self.why_list_is_incomplete(shards.as_ref()).await?,
+            true => self.why_list_is_incomplete(before).await?,
             false => None,
         };
         Ok(Coordinated {
@@ -163,11 +166,11 @@ impl Client {
         })
     }
 
-    /// ListTransactions silently omits the ids of shards without a leader, and ids that the caller may
-    /// not describe. `shards` is `__transaction_state` before the list was requested.
+    /// ListTransactions silently omits the ids of offline shards, and ids that the caller may
+    /// not describe. `before` is the metadata from before the list was requested.
     async fn why_list_is_incomplete(
         &self,
-        shards: Option<&Topic>,
+        before: Result<Arc<Cluster>, ClientError>,
     ) -> Result<Option<&'static str>, ClientError> {
         // Only an ACL for all transactional ids matches this name.
         match self.describe_transaction("*").await {
@@ -176,24 +179,35 @@ impl Client {
             }
             other => drop(other?),
         }
-        let leaders = |topic: Option<&Topic>| -> Vec<_> {
-            let partitions = topic.into_iter().flat_map(|t| t.partitions.values());
-            partitions.map(|p| (p.leader, p.leader_epoch)).collect()
+        let partitions = |cluster: &Cluster| -> Vec<_> {
+            let topic = cluster.topics.get(TRANSACTION_STATE);
+            let partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
+            partitions
+                .map(|(id, p)| (*id, p.leader, p.leader_epoch))
+                .collect()
         };
-        let now = leaders(self.transaction_state_topic().await?.as_ref());
-        let is_stable = now == leaders(shards) && now.iter().all(|(leader, _)| leader.is_some());
-        Ok((!is_stable).then_some("a partition of __transaction_state has no stable leader"))
-    }
-
-    async fn transaction_state_topic(&self) -> Result<Option<Topic>, ClientError> {
-        match self
+        let Ok(before) = before else {
+            return Ok(Some("cannot describe __transaction_state"));
+        };
+        let now = self
             .refresh(Some(&[TRANSACTION_STATE]), IfMissing::Fail)
-            .await
-        {
-            Ok(cluster) => Ok(cluster.topics.get(TRANSACTION_STATE).cloned()),
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
-            Err(error) => Err(error),
+            .await?;
+        let shards = partitions(&now);
+        if shards != partitions(&before) {
+            return Ok(Some(
+                "a partition of __transaction_state has just changed its leader",
+            ));
         }
+        // Metadata also names a leader that cannot use its log.
+        let shards = shards
+            .iter()
+            .map(|(id, ..)| (TRANSACTION_STATE.to_owned(), *id));
+        let shards: BTreeSet<_> = shards.collect();
+        let probed = self.producers_once(&now, &shards, STEP_TIME_MAX).await;
+        let is_readable = probed.values().all(Result::is_ok);
+        Ok((!is_readable).then_some(
+            "a partition of __transaction_state is offline, or this user may not read it",
+        ))
     }
 }
 
