@@ -7,6 +7,7 @@ mod accept;
 mod chaos;
 mod clients;
 mod codegen;
+mod console;
 mod foreign;
 mod fuzz;
 mod kafka;
@@ -74,6 +75,11 @@ enum Task {
     },
     /// Run three nodes with librdkafka, the Java client and franz-go under faults
     Chaos(chaos::Args),
+    /// Build, check and test the pages of the web console
+    Console {
+        #[command(subcommand)]
+        what: console::Console,
+    },
     /// Fuzz the decoders of frames, requests, batches, SASL and peer messages
     Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
@@ -107,6 +113,7 @@ fn main() -> ExitCode {
             record,
         } => clients::run_shown(against_kafka, bootstrap, cluster, only, record),
         Task::Chaos(args) => chaos::run_shown(&args),
+        Task::Console { what } => console::run(&what),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Accept(args) => accept::run_shown(&args),
         Task::Compare(args) => accept::run_compare(&args),

@@ -33,6 +33,7 @@ const SYSTEM: &[(&str, &[&str])] = &[
     ("node", &["nodejs"]),
     ("npm", &["npm"]),
     ("go", &["golang-go"]),
+    ("chromium", &["chromium"]),
     ("strace", &["strace"]),
     ("mkfs.ext4", &["e2fsprogs"]),
     ("mount", &["mount"]),

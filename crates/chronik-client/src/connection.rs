@@ -11,6 +11,7 @@
 mod diagnosis;
 mod io;
 mod session;
+mod transport;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use tokio::time::timeout;
 use crate::security::tls;
 use crate::{ClientError, Sasl, Security, SecurityError};
 use session::Session;
+pub use transport::Transport;
 use versions::Ranges;
 pub(crate) use versions::request as api_versions_request;
 
@@ -47,6 +49,8 @@ pub struct ConnectionOptions {
     pub frame_max: usize,
     /// TLS and the SASL login.
     pub security: Security,
+    /// Carries the requests in place of a socket; `security` then has no effect.
+    pub transport: Option<Arc<dyn Transport>>,
 }
 
 impl Default for ConnectionOptions {
@@ -58,6 +62,7 @@ impl Default for ConnectionOptions {
             request_timeout: Duration::from_secs(30),
             frame_max: 128 << 20,
             security: Security::default(),
+            transport: None,
         }
     }
 }
@@ -117,6 +122,11 @@ impl Connection {
 
     /// Connects to `host:port`, and logs in if the options have a SASL mechanism.
     pub async fn connect_with(addr: &str, options: ConnectionOptions) -> Result<Self, ClientError> {
+        if let Some(transport) = options.transport.clone() {
+            return Ok(Self::spawn(addr, options, |queue, shared| async move {
+                transport::carry(transport, queue, &shared).await
+            }));
+        }
         let (limit, sasl) = (options.connect_timeout, options.security.sasl.clone());
         let opened = timeout(limit, Self::open(addr, options)).await;
         let opened = opened.unwrap_or_else(|_| {
@@ -181,6 +191,29 @@ impl Connection {
         R: AsyncRead + Unpin + Send + 'static,
         W: AsyncWrite + Unpin + Send + 'static,
     {
+        Self::spawn(addr, options, |queue, shared| async move {
+            let mut reading = pin!(io::read(reader, &shared));
+            tokio::select! {
+                error = &mut reading => error,
+                // A broker that rejects a certificate closes the socket after its TLS alert, so a write
+                // may fail while the reason is still unread.
+                reason = io::write(writer, queue) => match timeout(Duration::ZERO, &mut reading).await {
+                    Ok(error @ ClientError::Security { .. }) => error,
+                    _ => shared.closed(reason),
+                },
+            }
+        })
+    }
+
+    /// Starts the task of a connection. `carry` delivers the queued requests until it fails.
+    fn spawn<F>(
+        addr: &str,
+        options: ConnectionOptions,
+        carry: impl FnOnce(mpsc::UnboundedReceiver<Rope>, Arc<Shared>) -> F,
+    ) -> Self
+    where
+        F: Future<Output = ClientError> + Send + 'static,
+    {
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             addr: addr.to_owned(),
@@ -196,19 +229,8 @@ impl Connection {
             }),
         });
         let (running, panicked) = (Arc::clone(&shared), Arc::clone(&shared));
-        let work = async move {
-            let mut reading = pin!(io::read(reader, &running));
-            let error = tokio::select! {
-                error = &mut reading => error,
-                // A broker that rejects a certificate closes the socket after its TLS alert, so a write
-                // may fail while the reason is still unread.
-                reason = io::write(writer, queue) => match timeout(Duration::ZERO, &mut reading).await {
-                    Ok(error @ ClientError::Security { .. }) => error,
-                    _ => running.closed(reason),
-                },
-            };
-            running.fail(&error);
-        };
+        let carrying = carry(queue, Arc::clone(&shared));
+        let work = async move { running.fail(&carrying.await) };
         let task =
             task::spawn_isolated(work, move || panicked.close("internal client error".into()));
         Self(Arc::new(Inner {

@@ -36,7 +36,7 @@ pub use client::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
 };
-pub use connection::{Connection, ConnectionOptions};
+pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
 pub use fetcher::{FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
 pub use metadata::{Broker, Cluster, Partition, Topic};

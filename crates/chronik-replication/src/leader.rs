@@ -77,6 +77,17 @@ pub struct FollowerFetch {
     pub log_start: Offset,
 }
 
+/// How far a follower has come, as its leader knows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FollowerProgress {
+    /// The offsets that it lacks; `None` until it has fetched in this leader epoch.
+    pub records_behind: Option<i64>,
+    /// When it last had the whole log, if it is behind and has had it in this leader epoch.
+    pub caught_up_at: Option<Instant>,
+    /// Whether it has yet to sync the backlog that it replicated.
+    pub is_syncing_backlog: bool,
+}
+
 /// Why a follower's fetch is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FetchRefused {
@@ -201,6 +212,17 @@ impl Leader {
     pub fn waits_for(&self, node: NodeId) -> bool {
         let is_awaited = |f: &Replica| f.node == node && f.is_awaited;
         self.may_be_in_sync(node) || self.followers.iter().any(is_awaited)
+    }
+
+    /// How far a follower has come; `None` if the node is not one.
+    pub fn follower_progress(&self, node: NodeId) -> Option<FollowerProgress> {
+        let follower = self.followers.iter().find(|f| f.node == node)?;
+        let position = follower.position(self.settings.durability);
+        Some(FollowerProgress {
+            records_behind: position.map(|end| (self.log.log_end.get() - end.get()).max(0)),
+            caught_up_at: follower.caught_up_at(),
+            is_syncing_backlog: follower.is_syncing_backlog(self.settings.durability),
+        })
     }
 
     /// Exclusive end of what is durable on this node.

@@ -41,7 +41,7 @@ pub use follower::{
     Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };
 pub use leader::{
-    EpochRefused, FetchRefused, FollowerFetch, IsrProposal, Leader, LeaderEffects, LeaderLog,
-    LeaderSettings,
+    EpochRefused, FetchRefused, FollowerFetch, FollowerProgress, IsrProposal, Leader,
+    LeaderEffects, LeaderLog, LeaderSettings,
 };
 pub use registration::{Brokers, Registration};

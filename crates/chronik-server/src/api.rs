@@ -75,6 +75,7 @@ use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::RequestReservation;
 use crate::security::quota::{Mute, RequestQuota};
+use crate::telemetry::clients::{ClientActivity, ClientRequest};
 
 /// Every API that clients are served, by key.
 pub(crate) const TABLE: &[Api] = &[
@@ -230,6 +231,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) principal: Mutex<Principal>,
     /// Whether it logged in with a delegation token.
     pub(crate) has_token_login: Mutex<bool>,
+    /// Its entry in the list of clients; `None` for a request of the console.
+    pub(crate) activity: Option<ClientActivity>,
 }
 
 /// What a handler is given besides the request.
@@ -469,6 +472,17 @@ fn call<H: Handler>(
             started: context.node.env.clock.now(),
         };
         let api_key = frame.api_key;
+        if let Some(activity) = &context.connection.activity {
+            activity.record(&ClientRequest {
+                api_key,
+                version: context.version,
+                bytes: context.body_bytes,
+                at: responder.started,
+                principal: &context.principal,
+                client_id: context.client_id.as_deref().unwrap_or_default(),
+                software: context.connection.software.get(),
+            });
+        }
         let quota = responder.quota.as_deref();
         let muted = quota.map(|_| Arc::clone(&context.connection));
         let decoded = RequestQuota::timed(quota, || frame.decode::<H::Request>(limits));

@@ -49,10 +49,14 @@ use crate::security::tls::NodeTls;
 use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
+use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
+
+/// The listener of the console's requests. A client listener cannot have this name.
+pub(crate) const CONSOLE_LISTENER: &str = "chronik.console";
 
 /// How long a client waits for an election at most, instead of asking again.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
@@ -72,6 +76,7 @@ pub(crate) struct Broker {
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) metrics: Metrics,
     pub(crate) audit: Audit,
+    pub(crate) clients: Clients,
     pub(crate) sasl: Sasl,
     pub(crate) request_budget: RequestBudget,
     pub(crate) reply_budget: Budget,
@@ -343,7 +348,12 @@ impl Broker {
         listener: &str,
     ) -> Option<BrokerView> {
         let broker = image.broker(node)?;
-        let (host, port) = if node == self.config.node_id {
+        let by_id;
+        let (host, port) = if listener == CONSOLE_LISTENER {
+            // The console reaches a node by its id, whatever the node advertises.
+            by_id = format!("node-{node}");
+            (&by_id, 0)
+        } else if node == self.config.node_id {
             let own = self.advertised.iter().find(|own| own.name == listener)?;
             (&own.host, own.port)
         } else {

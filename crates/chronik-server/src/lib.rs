@@ -21,6 +21,8 @@ mod telemetry;
 mod testing;
 
 pub use chronik_controller::acl;
+pub use listener::forwarded::ConsoleRequest;
+pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};
 pub use net::bind::BindError;
 pub use node::inspector::{Inspector, Replica};
 pub use node::{Node, StartError};

@@ -2,6 +2,7 @@
 //!
 //! Absent: any decision about data.
 
+pub(crate) mod forwarded;
 pub(crate) mod http;
 pub(crate) mod kafka;
 pub(crate) mod peer;

@@ -33,6 +33,7 @@ use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
 use crate::listener::{self, peer::Services};
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -67,6 +68,7 @@ use crate::tasks::metadata_publisher;
 use crate::tasks::partition_maintenance;
 use crate::tasks::{alter_partition, liveness_probe, moves, vote_offer};
 use crate::tasks::{repair, retention, scrub, transaction_markers};
+use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 use crate::telemetry::log_once::LogOnce;
@@ -86,24 +88,26 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node whose log levels cannot be changed.
+    /// Starts a node without a console, whose log levels cannot be changed.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
-        Self::start_with_log(env, config, Arc::new(NoLogLevels)).await
+        Self::start_with(env, config, Arc::new(NoLogLevels), None).await
     }
 
     /// Starts a node; it serves once [`Node::until_ready`] returns.
-    pub fn start_with_log(
+    pub fn start_with(
         env: Env,
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
+        console: Option<Console>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::construct(env, config, log_levels))
+        Box::pin(Self::construct(env, config, log_levels, console))
     }
 
     async fn construct(
         env: Env,
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
+        console: Option<Console>,
     ) -> Result<Self, StartError> {
         let config = Arc::new(config);
         let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
@@ -121,6 +125,7 @@ impl Node {
                     endpoint,
                     tls.listener(HTTP_LISTENER),
                     pages.clone(),
+                    console,
                     &mut tasks,
                 )
                 .await
@@ -234,6 +239,7 @@ impl Node {
             sasl,
             metrics: Metrics::new(),
             audit: Audit::new(env.clock.clone()),
+            clients: Clients::default(),
             request_budget: budgets.requests,
             reply_budget: budgets.replies,
             connection_budget: budgets.connections,

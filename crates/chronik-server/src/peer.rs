@@ -39,10 +39,12 @@ pub(crate) enum Channel {
     Verification,
     /// Transaction markers. A check may wait for a marker, so they share no connection.
     Markers,
+    /// Requests of the console, whose large responses must not delay heartbeats.
+    Console,
 }
 
 impl Channel {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Heartbeat,
         Self::Append,
         Self::Snapshot,
@@ -50,6 +52,7 @@ impl Channel {
         Self::Replication,
         Self::Verification,
         Self::Markers,
+        Self::Console,
     ];
 
     const fn code(self) -> u8 {
@@ -61,12 +64,16 @@ impl Channel {
             Self::Replication => 4,
             Self::Verification => 5,
             Self::Markers => 6,
+            Self::Console => 7,
         }
     }
 
     /// Whether its requests are served concurrently, so that responses come in any order.
     pub(crate) const fn is_concurrent(self) -> bool {
-        matches!(self, Self::Control | Self::Verification | Self::Markers)
+        matches!(
+            self,
+            Self::Control | Self::Verification | Self::Markers | Self::Console
+        )
     }
 
     pub(crate) fn from_code(code: u8) -> Option<Self> {
@@ -115,6 +122,8 @@ pub(crate) enum PeerApiKey {
     CheckPartitions,
     /// Transaction markers for partitions that the node leads.
     WriteMarkers,
+    /// A request that a node's console makes for its user.
+    Console,
 }
 
 impl PeerApiKey {
@@ -136,10 +145,11 @@ impl PeerApiKey {
             Self::RangeFetch => 10_130,
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
+            Self::Console => 10_190,
         }
     }
 
-    const OWN: [Self; 13] = [
+    const OWN: [Self; 14] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -153,6 +163,7 @@ impl PeerApiKey {
         Self::RangeFetch,
         Self::CheckPartitions,
         Self::WriteMarkers,
+        Self::Console,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

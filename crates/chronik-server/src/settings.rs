@@ -344,7 +344,7 @@ const GENERAL: &[Setting] = &[
         "HOST:PORT",
         "127.0.0.1:9080",
         Kind::Endpoints,
-        "HTTP address for the health checks (/livez, /readyz), Prometheus metrics (/metrics) and /groups; an empty value disables it.",
+        "HTTP address for the web console, the health checks (/livez, /readyz), Prometheus metrics (/metrics) and /groups; an empty value disables it.",
     ),
     flag(
         "node.id",

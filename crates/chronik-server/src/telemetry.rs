@@ -2,6 +2,7 @@
 //!
 //! Absent: node state. Callers pass the values in.
 
+pub(crate) mod clients;
 pub(crate) mod health;
 pub(crate) mod log_levels;
 pub(crate) mod log_metrics;

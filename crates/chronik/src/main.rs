@@ -1,6 +1,7 @@
 //! The `chronik` binary: `chronik start` runs a node, the other commands are its tools.
 
 mod cli;
+mod console;
 mod logging;
 mod os;
 

@@ -56,6 +56,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
             VARIANTS,
         ],
     ),
+    // No path to the server: it reaches a node only through the admission of requests.
+    (
+        "chronik-console",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-controller",
+            "chronik-client",
+        ],
+    ),
     (
         "chronik-verify",
         &[
@@ -79,6 +90,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik",
         &[
             "chronik-bench",
+            "chronik-console",
             "chronik-types",
             "chronik-controller",
             "chronik-protocol",
@@ -128,7 +140,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
-    ("axum", &["chronik-server"]),
+    ("axum", &["chronik-server", "chronik-console"]),
 ];
 
 /// Crates without tokio, files, sockets, clock or entropy, by manifest.

@@ -4,7 +4,7 @@ use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
 };
-use crate::{accept, chaos, codegen, lint, rdkafka, setup, tidy};
+use crate::{accept, chaos, codegen, console, lint, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -62,7 +62,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "lint",
-        about: "ruff and go vet, on files newer than these checks",
+        about: "ruff and go vet on newer files; Biome, tsc and current assets for the console",
         after: &["setup"],
         is_long: false,
         minutes_max: 5,
@@ -175,6 +175,16 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| with_clients(run, || chaos::run_transactions(&run.log, run.deadline)),
     },
     Stage {
+        name: "console",
+        about: "the console in headless Chromium, against three nodes",
+        after: &[
+            "setup", "lint", "build", "test", "cluster", "clients", "crash", "chaos",
+        ],
+        is_long: true,
+        minutes_max: 10,
+        run: browser,
+    },
+    Stage {
         name: "accept",
         about: "the acceptance runs with small counts",
         after: &[
@@ -190,6 +200,7 @@ pub(super) const STAGES: &[Stage] = &[
             "doc",
             "variants",
             "transactions",
+            "console",
         ],
         is_long: true,
         minutes_max: 15,
@@ -211,6 +222,7 @@ pub(super) const STAGES: &[Stage] = &[
             "doc",
             "variants",
             "transactions",
+            "console",
             "accept",
         ],
         is_long: true,
@@ -324,7 +336,25 @@ fn lint(run: &Run) -> Result<(), String> {
         files if installed("go") => lint::go_vet(&files, &run.log),
         _ => skip("go vet"),
     };
-    all([python, go])
+    let pages = match installed("npm") {
+        true => console::prepare(&run.log).and_then(|()| run.cargo(console::check())),
+        false => skip("npm"),
+    };
+    all([python, go, pages])
+}
+
+fn browser(run: &Run) -> Result<(), String> {
+    match ["npm", "chromium"]
+        .into_iter()
+        .find(|name| !installed(name))
+    {
+        None => console::prepare(&run.log).and_then(|()| run.cargo(console::browser_tests())),
+        Some(program) if in_ci() => Err(format!("{program} is not installed")),
+        Some(program) => append(
+            &run.log,
+            &format!("skipped suite console: {program} is not installed"),
+        ),
+    }
 }
 
 /// Property tests draw the same cases every time: what turns a change red must be the change. Run

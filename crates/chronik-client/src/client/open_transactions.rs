@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_protocol::generated::MetadataRequest;
 use chronik_types::{ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp};
 
 use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
@@ -95,13 +96,21 @@ impl Client {
             let ids = topic.partitions.keys();
             ids.map(move |id| (name.clone(), *id))
         });
-        let partitions: BTreeSet<_> = partitions.collect();
+        let mut partitions: BTreeSet<_> = partitions.collect();
+        let mut found = OpenTransactions::default();
+        if topic.is_none() {
+            // A periodic health check would otherwise fill the audit log with denials.
+            let unreadable = self.unreadable_topics().await?;
+            for key in partitions.iter().filter(|key| unreadable.contains(&key.0)) {
+                found.leave_unchecked(key.clone(), "this user may not read the topic");
+            }
+            partitions.retain(|key| !unreadable.contains(&key.0));
+        }
         let cluster = Cluster {
             topics,
             brokers: self.cluster().brokers.clone(),
             ..Cluster::default()
         };
-        let mut found = OpenTransactions::default();
         let before = self.open_in(&cluster, &partitions, &mut found).await;
         if !before.is_empty() {
             let ids = before.iter().map(|open| open.producer.identity.id);
@@ -117,6 +126,25 @@ impl Client {
         found.unchecked.sort();
         found.unchecked.dedup();
         Ok(found)
+    }
+
+    /// The topics that the user may describe but not read.
+    async fn unreadable_topics(&self) -> Result<BTreeSet<String>, ClientError> {
+        const READ: i32 = 1 << 3;
+        let request = MetadataRequest {
+            topics: None,
+            include_topic_authorized_operations: true,
+            ..MetadataRequest::default()
+        };
+        let topics = self.ask_any(&request).await?.topics.into_iter();
+        // A negative number means that the broker has not said.
+        let unreadable = topics.filter(|topic| {
+            let operations = topic.topic_authorized_operations;
+            operations >= 0 && operations & READ == 0
+        });
+        Ok(unreadable
+            .filter_map(|topic| Some(topic.name?.to_string()))
+            .collect())
     }
 
     /// What the leaders report. Partitions without a report are added to `found.unchecked`.

@@ -137,6 +137,14 @@ impl Replica {
         }
     }
 
+    /// When it last held everything, if it is behind.
+    pub(super) const fn caught_up_at(&self) -> Option<Instant> {
+        match self.progress {
+            Progress::Complete => None,
+            Progress::Behind { caught_up_at, .. } => caught_up_at,
+        }
+    }
+
     /// Whether it held everything at some moment within `limit` before `now`.
     pub(super) fn is_within(&self, limit: Duration, now: Instant) -> bool {
         match self.progress {

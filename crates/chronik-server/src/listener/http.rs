@@ -1,9 +1,10 @@
 //! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics` and `/groups`.
 //!
 //! Open before anything else, so that a long recovery does not look like a dead process.
-//! `login` decides which client may see what. Absent: anything that changes state.
+//! `login` decides which client may see what. All other paths go to the console, if there is one.
 
 mod connections;
+pub(crate) mod gateway;
 mod login;
 mod metrics;
 mod readiness;
@@ -23,6 +24,7 @@ use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
 use serde_json::Value;
 
+use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
@@ -173,13 +175,16 @@ pub(crate) async fn serve(
     endpoint: &Endpoint,
     tls: Option<Arc<TlsListener>>,
     pages: Pages,
+    console: Option<Console>,
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
-    tasks.spawn(
-        "http listener",
-        connections::accept(listener, tls, router(pages)),
-    );
+    let router = match console {
+        // Added after the login layer: the console has a login of its own.
+        Some(console) => router(pages.clone()).fallback_service(console(Gateway(pages))),
+        None => router(pages),
+    };
+    tasks.spawn("http listener", connections::accept(listener, tls, router));
     Ok(address)
 }
 

@@ -119,6 +119,10 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             mute: Mute::default(),
             principal: Mutex::new(Principal::anonymous()),
             has_token_login: Mutex::new(false),
+            activity: Some(
+                node.clients
+                    .open(Arc::clone(&name), peer.ip(), node.env.clock.now()),
+            ),
         };
         let panicked = Arc::clone(&node);
         task::spawn_isolated(

@@ -19,6 +19,7 @@ use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
+use super::forwarded;
 use crate::broker::{Broker, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client;
@@ -350,6 +351,9 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
         Some(PeerApiKey::CheckPartitions) => services.broker.serve_check_partitions(body).await,
         Some(PeerApiKey::WriteMarkers) => services.broker.serve_write_markers(body).await,
+        Some(PeerApiKey::Console) => {
+            Box::pin(forwarded::respond(&services.broker, &request.body)).await
+        }
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {

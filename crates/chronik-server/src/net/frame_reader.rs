@@ -44,6 +44,31 @@ pub(crate) struct Frame {
     pub(crate) reservation: RequestReservation,
 }
 
+impl Frame {
+    /// Charges a request that did not come through a client's socket.
+    pub(crate) async fn charged(
+        bytes: Bytes,
+        budget: &RequestBudget,
+        bytes_max: usize,
+    ) -> Result<Self, ReadEnd> {
+        let (size, max) = (bytes.len(), bytes_max.min(budget.frame_bytes_max()));
+        let api_key = bytes.first_chunk().copied().map_or(-1, i16::from_be_bytes);
+        if size > max {
+            return Err(ReadEnd::TooLarge { size, max, api_key });
+        }
+        let is_produce = api_key == ApiKey::Produce as i16;
+        let mut reservation = budget.begin(size, memory_for(is_produce, size), is_produce);
+        reservation.set_established();
+        reservation.complete().await;
+        Ok(Self {
+            bytes,
+            api_key,
+            memory_max: reservation.decode_bytes(),
+            reservation,
+        })
+    }
+}
+
 /// Why a connection's input ended.
 #[derive(Debug)]
 pub(crate) enum ReadEnd {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 
-use bytes::Buf as _;
+use bytes::{Buf as _, Bytes};
 use chronik_io::net::{OwnedWriteHalf, send_file};
 use chronik_io::task;
 use chronik_log::FileRegion;
@@ -131,6 +131,21 @@ impl Reply {
         }
         self.advance_region(sent);
         Ok(Sent::Some)
+    }
+
+    /// The whole frame in memory, for a receiver that is not a socket.
+    pub(crate) async fn into_bytes(mut self) -> io::Result<Bytes> {
+        if self.regions.is_empty() {
+            return Ok(self.rope.into_bytes());
+        }
+        task::blocking(move || {
+            for (region, behind) in self.regions {
+                self.rope.push(region.read(region.len())?);
+                behind.into_iter().for_each(|chunk| self.rope.push(chunk));
+            }
+            Ok(self.rope.into_bytes())
+        })
+        .await
     }
 
     /// Brings the next records into memory. After an error the frame cannot be completed.

@@ -30,7 +30,8 @@ const fn most(channel: Channel) -> usize {
         | Channel::Append
         | Channel::Snapshot
         | Channel::Control
-        | Channel::Verification => OF_A_KIND_MAX,
+        | Channel::Verification
+        | Channel::Console => OF_A_KIND_MAX,
     }
 }
 

@@ -16,6 +16,8 @@ use chronik_io::sync::Mutex;
 use chronik_types::{Instant, Principal};
 use tokio::sync::Notify;
 
+use super::denials::{Denial, Denials};
+
 /// The logger of the audit log, which has rate limits of its own.
 pub const AUDIT_LOGGER: &str = "chronik::audit";
 /// The period of the rate limits.
@@ -38,6 +40,7 @@ pub(crate) struct Audit {
     /// By [`Kind`].
     limiters: [Mutex<Limiter>; Kind::ALL.len()],
     has_dropped: Notify,
+    denials: Mutex<Denials>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +79,7 @@ impl Audit {
             clock,
             limiters: Kind::ALL.map(|kind| Mutex::new(Limiter::new(kind.client_lines_max()))),
             has_dropped: Notify::new(),
+            denials: Mutex::default(),
         }
     }
 
@@ -112,7 +116,22 @@ impl Audit {
         if self.admits(Kind::Denied, caller) {
             let rule = ruling.to_string();
             tracing::info!(target: AUDIT_LOGGER, event = "audit_denied", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*cut(resource.name), rule = &*cut(&rule), "access denied");
+            let denial = Denial {
+                principal: caller.principal.clone(),
+                address: caller.peer.ip(),
+                request,
+                operation: operation.name(),
+                resource_type: resource.resource_type.name(),
+                resource: cut(resource.name).into_owned(),
+                rule: cut(&rule).into_owned(),
+            };
+            self.denials.lock().record(denial, self.clock.wall());
         }
+    }
+
+    /// The latest logged denials: all, or those of one principal.
+    pub(crate) fn denials(&self, only: Option<&Principal>) -> serde_json::Value {
+        self.denials.lock().report(only)
     }
 
     /// A client has requested an administrative change. `outcome` is `ok` or an error code's name.

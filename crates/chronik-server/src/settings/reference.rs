@@ -93,6 +93,7 @@ fn heading(name: &str) -> &'static str {
     if starts(&["ssl.", "chronik.ssl.", "sasl.", "listener.", "principal."])
         || starts(&[
             "chronik.admin.",
+            "chronik.console.",
             "chronik.sasl.",
             "delegation.",
             "connection.failed.",

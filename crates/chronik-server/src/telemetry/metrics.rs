@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
-use chronik_protocol::Response;
+use chronik_protocol::{ApiKey, Response};
 use chronik_types::{ErrorCode, NodeId};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode_registry;
@@ -13,6 +13,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use serde_json::{Value, json};
 
 use super::scrape::{PREFIX, Scrape};
 
@@ -204,6 +205,28 @@ impl Metrics {
     pub(crate) fn connection_panicked(&self) {
         self.connections.dec();
         self.panicked_connections.inc();
+    }
+
+    /// The counters behind the console's charts. Latency is cumulative counts by upper bound in seconds.
+    pub(crate) fn traffic(&self) -> Value {
+        // A histogram gives its buckets only to an encoder.
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        let api = ApiKey::Produce.name();
+        if let Some(histogram) = self.latency.get(&ByApi { api }) {
+            registry.register("latency", "", histogram.clone());
+        }
+        encode_registry(&mut text, &registry).expect("writing to a string does not fail");
+        let buckets = text.lines().filter_map(|line| {
+            let (bound, count) = line.split_once("le=\"")?.1.split_once("\"} ")?;
+            // The last bound is infinite, which JSON has as null.
+            Some((bound.parse::<f64>().ok()?, count.parse::<u64>().ok()?))
+        });
+        json!({
+            "produced_bytes": self.produced_bytes.get(),
+            "fetched_bytes": self.fetched_bytes.get(),
+            "connections": self.connections.get(),
+            "produce_latency": buckets.collect::<Vec<_>>(),
+        })
     }
 
     /// The page of `/metrics`: these counters, then the values of `scrape`.

@@ -58,6 +58,14 @@ impl Traffic {
         Arc::clone(traffic)
     }
 
+    /// The records written to all topics that still exist.
+    pub(crate) fn produced_records(&self) -> u64 {
+        let records = |(_, traffic): &(TopicName, Arc<TopicTraffic>)| {
+            traffic.produced_records.load(Ordering::Relaxed)
+        };
+        self.lock().values().map(records).sum()
+    }
+
     /// The topic was deleted.
     pub(crate) fn forget(&self, topic: TopicId) {
         self.lock().remove(&topic);

@@ -62,7 +62,8 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>) -> Outcome {
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
-    let node = Node::start_with_log(env, config, levels.clone()).await;
+    let console = crate::console::of(&config);
+    let node = Node::start_with(env, config, levels.clone(), console).await;
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)

@@ -9,6 +9,7 @@ mod cluster;
 mod compact;
 mod config;
 mod configs;
+mod console;
 mod containers;
 mod disk;
 mod every_version;

@@ -2,7 +2,8 @@
 //!
 //! Version notes: v3 authorised operations (KIP-430); v4 static members; v6 an error for a group
 //! that is not there, which older versions call `Dead`.
-//! Who asks for one group, and by a tag of ours, also gets its last events: of many they could be much.
+//! A tagged field of Chronik's own requests events: all of a single group, or the start of the latest
+//! rebalance of each of several groups, which keeps the response small.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -41,8 +42,9 @@ impl Handler for DescribeGroups {
                     .map(|group| failed(group, code))
                     .collect(),
             };
-            if request.include_events && request.groups.len() == 1 {
-                add_events(&context, shard, &mut described).await;
+            if request.include_events {
+                let wants_all = request.groups.len() == 1;
+                add_events(&context, shard, &mut described, wants_all).await;
             }
             found.extend(
                 described
@@ -72,14 +74,23 @@ impl Handler for DescribeGroups {
 }
 
 /// What happened to each of these groups of a shard.
-async fn add_events(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
+async fn add_events(
+    context: &Context,
+    shard: PartitionId,
+    groups: &mut [DescribedGroup],
+    wants_all: bool,
+) {
     for group in groups {
         if group.error_code != 0 {
             continue;
         }
         let id = group.group_id.clone();
         // A shard that is being handed over has nothing more to tell.
-        if let Ok(events) = context.node.groups.events(shard, id).await {
+        if let Ok(mut events) = context.node.groups.events(shard, id).await {
+            if !wants_all {
+                let is_start = |event: &GroupEvent| event.what.starts_with("rebalance started");
+                events = Vec::from_iter(events.into_iter().rfind(is_start));
+            }
             group.events = Some(events.into_iter().map(event).collect());
         }
     }

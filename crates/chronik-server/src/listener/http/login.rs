@@ -20,6 +20,7 @@ use super::Pages;
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
 use crate::security::audit::Caller;
+use crate::security::sasl::Identity;
 use crate::security::sasl::failure::Failure;
 
 /// The name of this listener in the audit log and in metrics.
@@ -28,9 +29,9 @@ const LISTENER: &str = "http";
 /// What the connection knows of its client.
 #[derive(Clone)]
 pub(super) struct Client {
-    peer: SocketAddr,
+    pub(super) peer: SocketAddr,
     /// The principal of its verified certificate.
-    certified: Option<Principal>,
+    pub(super) certified: Option<Principal>,
 }
 
 impl Client {
@@ -92,7 +93,7 @@ pub(super) async fn identify(
     let header = request.headers().get(AUTHORIZATION).filter(|_| is_required);
     let principal = match header.cloned() {
         Some(header) => match Box::pin(log_in(node, client.peer, &header)).await {
-            Ok(principal) => Some(principal),
+            Ok(identity) => Some(identity.principal),
             Err(Failure::Unavailable(_)) => return unavailable(),
             Err(_) => return unauthorized(node),
         },
@@ -114,11 +115,11 @@ pub(super) async fn identify(
 }
 
 /// Checks an `Authorization` header; a failure is delayed like that of a SASL login.
-async fn log_in(
+pub(super) async fn log_in(
     node: &Arc<Broker>,
     peer: SocketAddr,
     header: &HeaderValue,
-) -> Result<Principal, Failure> {
+) -> Result<Identity, Failure> {
     let received = node.env.clock.now();
     let text = header.to_str().unwrap_or_default();
     let (scheme, value) = text.split_once(' ').unwrap_or_default();
@@ -130,7 +131,7 @@ async fn log_in(
         Some((_, "")) => ("Basic", Err(Failure::EmptyPassword)),
         Some((user, password)) => {
             let identity = node.check_password(None, peer.ip(), user, password).await;
-            ("Basic", identity.map(|identity| identity.principal))
+            ("Basic", identity)
         }
         None if scheme.eq_ignore_ascii_case("bearer") => {
             ("Bearer", check_bearer(node, value.trim()).await)
@@ -144,7 +145,8 @@ async fn log_in(
         is_reauthentication: false,
     };
     let user = basic.map(|(user, _)| user);
-    node.record_login(attempt, user, outcome.as_ref().map_err(|failure| *failure));
+    let principal = outcome.as_ref().map(|identity| &identity.principal);
+    node.record_login(attempt, user, principal.map_err(|failure| *failure));
     if outcome.is_err() {
         let delay = node.config.sasl.http_failure_delay;
         node.env.clock.sleep_until(received + delay).await;
@@ -153,11 +155,11 @@ async fn log_in(
 }
 
 /// Accepts a token that any listener with OAUTHBEARER accepts.
-async fn check_bearer(node: &Broker, token: &str) -> Result<Principal, Failure> {
+async fn check_bearer(node: &Broker, token: &str) -> Result<Identity, Failure> {
     let mut failure = Failure::UnsupportedMechanism;
     for listener in node.sasl.jwks.keys() {
         match node.check_bearer(listener, token).await {
-            Ok(identity) => return Ok(identity.principal),
+            Ok(identity) => return Ok(identity),
             Err(_) if matches!(failure, Failure::Unavailable(_)) => {}
             Err(latest) => failure = latest,
         }

@@ -71,6 +71,7 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
         listener: "PLAINTEXT".into(),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
         software: OnceLock::new(),
+        activity: None,
         mute: crate::security::quota::Mute::default(),
     });
     let admitted = api::admit(node, connection, frame).await;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_replication::{FetchAnswer, Replicated};
+use chronik_replication::{FetchAnswer, FollowerProgress, Replicated};
 use chronik_types::{Durability, NodeId, Offset};
 
 use super::{Partition, State};
@@ -32,6 +32,16 @@ impl Partition {
             Ok(leader) if !leader.waits_for(follower) => throttles,
             Ok(_) | Err(_) => ThrottleSet::NONE,
         }
+    }
+
+    /// On the leader: whether a throttle limits a follower.
+    pub(crate) fn is_follower_throttled(&self, follower: NodeId) -> bool {
+        self.follower_throttles(follower) != ThrottleSet::NONE
+    }
+
+    /// On the leader: how far a follower has come.
+    pub(crate) fn follower_progress(&self, follower: NodeId) -> Option<FollowerProgress> {
+        self.lock().leader().ok()?.follower_progress(follower)
     }
 
     /// On the follower: its own throttles that these records count against, before they are appended.

@@ -73,6 +73,18 @@ pub(in crate::settings) const SETTINGS: &[Setting] = &[
         "Whether /metrics is served without a login and without ACLs. The metrics name topics and groups.",
     ),
     plain(
+        "chronik.console.mode",
+        "auto",
+        Kind::Choice(&["auto", "read-only", "read-write", "off"]),
+        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own machine; with read-write, anonymous users can make them from anywhere. ACLs apply in every mode.",
+    ),
+    plain(
+        "chronik.console.hosts",
+        "",
+        Kind::Text,
+        "Further host names under which the console is served, separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's advertised hosts always work.",
+    ),
+    plain(
         "sasl.oauthbearer.jwks.endpoint.url",
         "",
         Kind::Text,

@@ -1,0 +1,44 @@
+//! Requests that travel by other means than a socket, as those of the console inside a node.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_io::task::BoxFuture;
+use chronik_protocol::Rope;
+use tokio::sync::mpsc;
+
+use super::Shared;
+use crate::ClientError;
+
+/// The size prefix of a frame.
+const SIZE_BYTES: usize = 4;
+
+/// Carries requests in place of sockets. It is responsible for authentication and encryption.
+pub trait Transport: fmt::Debug + Send + Sync {
+    /// Delivers a request to the node at an address and returns its response, both without the size
+    /// prefix. An error closes the connection.
+    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+}
+
+/// Delivers a connection's requests one after another, until one fails.
+pub(super) async fn carry(
+    transport: Arc<dyn Transport>,
+    mut queue: mpsc::UnboundedReceiver<Rope>,
+    shared: &Shared,
+) -> ClientError {
+    while let Some(frame) = queue.recv().await {
+        let request = frame.into_bytes().slice(SIZE_BYTES..);
+        let response = match transport.call(&shared.addr, request).await {
+            Ok(response) => response,
+            Err(reason) => return shared.closed(reason),
+        };
+        let id = response.first_chunk().copied().map(i32::from_be_bytes);
+        match id.and_then(|id| shared.take(id)) {
+            // The caller may have dropped its future.
+            Some(answer) => drop(answer.send(Ok(response))),
+            None => return shared.closed("response with an unknown correlation ID".into()),
+        }
+    }
+    shared.closed("closed by the client".into())
+}

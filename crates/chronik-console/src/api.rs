@@ -1,0 +1,273 @@
+//! The JSON API. [`ROUTES`] is its only list, and [`Api::serve`] the only way to a handler.
+//!
+//! `web/src/openapi.ts` describes each route, and a test compares the two.
+//! Keeps I14: request bodies, concurrent requests and their time are limited.
+
+mod groups;
+mod overview;
+mod records;
+mod security;
+mod topics;
+mod why;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use chronik_io::Clock;
+use chronik_io::task::BoxFuture;
+use chronik_types::NodeId;
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::cluster::Cluster;
+use crate::error::ApiError;
+use crate::guard::Options;
+use crate::node::{LoginError, Node, User};
+use crate::sessions::Sessions;
+
+const PREFIX: &str = "/api/v1";
+/// Enough for a record of Kafka's default maximum size, in Base64.
+const BODY_BYTES_MAX: usize = 2 << 20;
+const CONCURRENT_MAX: usize = 8;
+/// The time for each of: sending the body, waiting for a turn, and the handler.
+const STEP_TIMEOUT: Duration = Duration::from_secs(18);
+
+type Outcome = Result<Value, ApiError>;
+
+/// What a route does.
+#[derive(Clone, Copy)]
+enum Action {
+    LogIn,
+    LogOut,
+    Read(Handler),
+    /// Refused while the console is read-only for the client.
+    Change(Handler),
+}
+
+type Handler = for<'a> fn(&'a Call) -> BoxFuture<'a, Outcome>;
+
+macro_rules! route {
+    ($method:literal $path:literal $action:ident $handler:path) => {
+        (
+            $method,
+            $path,
+            Action::$action(|call| Box::pin($handler(call))),
+        )
+    };
+}
+
+/// Method, path below the prefix, and action.
+const ROUTES: &[(&str, &str, Action)] = &[
+    ("POST", "/session", Action::LogIn),
+    ("DELETE", "/session", Action::LogOut),
+    route!("GET" "/session" Read overview::session),
+    route!("GET" "/cluster" Read overview::cluster),
+    route!("GET" "/traffic" Read overview::traffic),
+    route!("GET" "/topics" Read topics::list),
+    route!("POST" "/topics" Change topics::create),
+    route!("GET" "/topics/{topic}" Read topics::describe),
+    route!("PATCH" "/topics/{topic}" Change topics::alter),
+    route!("DELETE" "/topics/{topic}" Change topics::delete),
+    route!("GET" "/topics/{topic}/configs" Read topics::configs),
+    route!("POST" "/topics/{topic}/scan" Read records::scan),
+    route!("POST" "/topics/{topic}/records" Change records::produce),
+    route!("GET" "/groups" Read groups::list),
+    route!("GET" "/group" Read groups::describe),
+    route!("DELETE" "/group" Change groups::delete),
+    route!("POST" "/group/reset-preview" Read groups::preview_reset),
+    route!("PUT" "/group/offsets" Change groups::set_offsets),
+    route!("GET" "/replicas" Read why::replicas),
+    route!("GET" "/transactions" Read why::transactions),
+    route!("GET" "/denials" Read why::denials),
+    route!("GET" "/clients" Read why::clients),
+    route!("GET" "/users" Read security::users),
+    route!("PUT" "/users" Change security::set_user),
+    route!("DELETE" "/users" Change security::delete_user),
+    route!("GET" "/acls" Read security::acls),
+    route!("POST" "/acls" Change security::create_acls),
+    route!("DELETE" "/acls" Change security::delete_acls),
+    route!("GET" "/quotas" Read security::quotas),
+    route!("PUT" "/quotas" Change security::set_quota),
+];
+
+/// The state that API requests share.
+pub(crate) struct Api {
+    pub(crate) options: Options,
+    node: Arc<dyn Node>,
+    sessions: Sessions,
+    turns: Semaphore,
+    clock: Clock,
+}
+
+/// What a handler is given.
+struct Call {
+    user: Arc<dyn User>,
+    cluster: Cluster,
+    clock: Clock,
+    read_only_reason: Option<&'static str>,
+    /// The `{topic}` of the path; empty if the route has none.
+    topic: String,
+    query: String,
+    body: Bytes,
+}
+
+impl Api {
+    pub(crate) fn new(node: Arc<dyn Node>, options: Options) -> Self {
+        Self {
+            options,
+            node,
+            sessions: Sessions::default(),
+            turns: Semaphore::new(CONCURRENT_MAX),
+            clock: Clock::real(),
+        }
+    }
+
+    pub(crate) async fn serve(&self, head: &Parts, body: Body) -> Outcome {
+        let (action, topic) = find_route(head.method.as_str(), head.uri.path())?;
+        let client = self.node.client_address(head);
+        let client = client.ok_or_else(|| ApiError::unavailable("the client has no address"))?;
+        let authorization = head.headers.get(AUTHORIZATION);
+        let authorization = authorization.and_then(|value| value.to_str().ok());
+        let token = authorization.and_then(|value| value.strip_prefix("Session "));
+        let user = match (token, action) {
+            // A session cannot prolong itself.
+            (Some(_), Action::LogIn) => return Err(LoginError::Required.into()),
+            (Some(token), _) => (self.sessions.resume(token, client.ip(), self.clock.now()))
+                .ok_or(LoginError::Required)?,
+            (None, _) => self.node.log_in(head).await?,
+        };
+        let read_only_reason =
+            (self.options).read_only_reason(user.is_authenticated(), client, &head.headers);
+        let handler = match (action, read_only_reason) {
+            (Action::LogIn, _) => {
+                let token = self.sessions.begin(user, client.ip(), self.clock.now());
+                return Ok(json!({ "token": token }));
+            }
+            (Action::LogOut, _) => {
+                self.sessions.end(token.unwrap_or_default());
+                return Ok(json!({}));
+            }
+            (Action::Change(_), Some(reason)) => {
+                let text = format!("the console is read-only: {reason}");
+                return Err(ApiError::new(StatusCode::FORBIDDEN, "READ_ONLY", text));
+            }
+            (Action::Read(handler) | Action::Change(handler), _) => handler,
+        };
+        let body = read_body(body).await?;
+        let Ok(_turn) = timeout(STEP_TIMEOUT, self.turns.acquire()).await else {
+            return Err(ApiError::unavailable("the console has too many requests"));
+        };
+        let handled = async {
+            let call = Call {
+                cluster: Cluster::connect(Arc::clone(&user)).await?,
+                user,
+                clock: self.clock.clone(),
+                read_only_reason,
+                topic,
+                query: head.uri.query().unwrap_or_default().to_owned(),
+                body,
+            };
+            handler(&call).await
+        };
+        let late = "the cluster did not respond in time; a change may still take effect";
+        let outcome = timeout(STEP_TIMEOUT, Box::pin(handled)).await;
+        outcome.unwrap_or_else(|_| Err(ApiError::unavailable(late)))
+    }
+}
+
+impl Call {
+    fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
+    }
+
+    fn parameter(&self, name: &str) -> Result<Option<String>, ApiError> {
+        let mut pairs = self
+            .query
+            .split('&')
+            .filter_map(|pair| pair.split_once('='));
+        let value = pairs.find(|(key, _)| *key == name);
+        value
+            .map(|(_, value)| decode(&value.replace('+', " ")))
+            .transpose()
+    }
+
+    /// The name of a group or a user. It is in the query, because a path cannot hold every name.
+    fn name(&self) -> Result<String, ApiError> {
+        let name = self.parameter("name")?;
+        name.ok_or_else(|| ApiError::invalid("the query parameter `name` is missing"))
+    }
+}
+
+async fn read_body(body: Body) -> Result<Bytes, ApiError> {
+    match timeout(STEP_TIMEOUT, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(_)) | Err(_) => Err(ApiError::invalid(format!(
+            "the request body is incomplete or larger than {BODY_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+/// The action of a request, and the topic in its path.
+fn find_route(method: &str, path: &str) -> Result<(Action, String), ApiError> {
+    let path = path.strip_prefix(PREFIX).unwrap_or_default();
+    let (pattern, topic) = match path.strip_prefix("/topics/") {
+        Some(rest) => {
+            let (topic, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            (format!("/topics/{{topic}}{rest}"), decode(topic)?)
+        }
+        None => (path.to_owned(), String::new()),
+    };
+    let mut routes = ROUTES.iter().filter(|route| route.1 == pattern).peekable();
+    if routes.peek().is_none() {
+        let text = format!("no such route; {PREFIX}/openapi.json lists them");
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "NO_SUCH_ROUTE", text));
+    }
+    let route = routes.find(|route| route.0 == method).ok_or_else(|| {
+        let text = format!("this route has no method {method}");
+        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "NO_SUCH_METHOD", text)
+    })?;
+    Ok((route.2, topic))
+}
+
+fn decode(text: &str) -> Result<String, ApiError> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    let decoded = decoded.map_err(|_| ApiError::invalid("a name in the URL is not UTF-8"))?;
+    Ok(decoded.into_owned())
+}
+
+fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.get()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_openapi_description_has_exactly_the_routes_and_marks_the_changes() {
+        let description: Value = serde_json::from_slice(crate::response::OPENAPI).unwrap();
+        let mut described = BTreeSet::new();
+        for (path, methods) in description["paths"].as_object().unwrap() {
+            for (method, operation) in methods.as_object().unwrap() {
+                let is_change = operation["x-change"] == true;
+                described.insert((method.to_uppercase(), path.clone(), is_change));
+            }
+        }
+        let served = ROUTES.iter().map(|(method, path, action)| {
+            let is_change = matches!(action, Action::Change(_));
+            (method.to_string(), path.to_string(), is_change)
+        });
+        assert_eq!(described, served.collect());
+    }
+}

@@ -1,0 +1,79 @@
+//! The user's session, the cluster's health, and the counters behind the charts.
+
+use chronik_client::health::{Health, Overview, Status};
+use serde_json::{Value, json};
+
+use super::{Call, Outcome, node_ids};
+use crate::cluster::{Unavailable, describe_error};
+use crate::error::ApiError;
+use crate::node::Report;
+
+/// The most unhealthy partitions and moves in a response; the counts cover all.
+const LISTED_MAX: usize = 500;
+
+pub(super) async fn session(call: &Call) -> Outcome {
+    let operations = call.cluster.operations().await?;
+    Ok(json!({
+        "principal": call.user.principal().as_str(),
+        "authenticated": call.user.is_authenticated(),
+        "read_only_reason": call.read_only_reason,
+        "cluster_operations": operations,
+        "cluster_id": call.cluster.client.cluster().id,
+        "node": call.user.node_id().get(),
+        "version": env!("CARGO_PKG_VERSION"),
+    }))
+}
+
+/// The cluster's health, as `chronik cluster status` computes it.
+async fn status(call: &Call) -> Result<Status, ApiError> {
+    let mut overview = Overview::take(&call.cluster.client, &[], describe_error).await?;
+    // People and the suggested commands need the addresses that clients use.
+    for (id, address) in call.user.advertised_addresses() {
+        let node = overview.nodes.get_mut(&id);
+        if let Some(registered) = node.and_then(|node| node.registered.as_mut()) {
+            registered.addr = address;
+        }
+    }
+    let health = Health::of(&overview);
+    Ok(Status { overview, health })
+}
+
+pub(super) async fn cluster(call: &Call) -> Outcome {
+    let mut status = Box::pin(status(call)).await?;
+    let unhealthy = status.health.partitions.len();
+    status.health.partitions.truncate(LISTED_MAX);
+    let operations = status.overview.operations.iter();
+    let mut moves: Vec<_> = operations.flat_map(|all| &all.moves).collect();
+    moves.sort_by_key(|progress| !progress.started);
+    let moves = moves.into_iter().take(LISTED_MAX).map(|progress| {
+        json!({
+            "topic": progress.planned.topic,
+            "partition": progress.planned.partition.get(),
+            "from": node_ids(&progress.planned.from),
+            "to": node_ids(&progress.planned.to),
+            "bytes": progress.planned.bytes,
+            "copied_bytes": progress.copied_bytes,
+            "cause": progress.cause,
+            "started": progress.started,
+            "stall": progress.stall,
+        })
+    });
+    let mut page = status.json();
+    page["unhealthy_partition_count"] = unhealthy.into();
+    page["move_list"] = moves.collect();
+    Ok(page)
+}
+
+pub(super) async fn traffic(call: &Call) -> Outcome {
+    let mut unavailable = Unavailable::default();
+    let reports = call
+        .cluster
+        .reports(Report::Traffic, &mut unavailable)
+        .await?;
+    let nodes = reports.into_iter().filter_map(|(node, mut report)| {
+        let fields = report.as_object_mut()?;
+        fields.insert("node".to_owned(), node.get().into());
+        Some(report)
+    });
+    Ok(json!({ "nodes": nodes.collect::<Value>(), "unavailable": unavailable.json() }))
+}

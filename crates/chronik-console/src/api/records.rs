@@ -1,0 +1,192 @@
+//! Records: scanning a topic, and producing one record.
+
+mod content;
+mod lane;
+mod scanner;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{IfMissing, Producer, ProducerOptions, ProducerRecord};
+use chronik_protocol::RecordHeader;
+use chronik_types::PartitionId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::content::{Payload, Search, SearchIn};
+use self::lane::{Direction, Lane};
+use self::scanner::Scanner;
+use super::{Call, Outcome};
+use crate::cluster::{Position, Topics, Unavailable};
+use crate::error::ApiError;
+
+const LIMIT_DEFAULT: usize = 50;
+const LIMIT_MAX: usize = 1000;
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, default)]
+struct Scan {
+    direction: Direction,
+    /// `None` is all partitions, whole.
+    ranges: Option<Vec<Range>>,
+    /// Each range begins no earlier than its first record at or after this time.
+    time_ms: Option<i64>,
+    limit: Option<usize>,
+    search: String,
+    search_in: SearchIn,
+    read_committed: bool,
+    /// Whether keys, values and headers are returned whole.
+    full: bool,
+    /// A small budget, for a live tail.
+    quick: bool,
+}
+
+#[derive(Deserialize, Clone, Copy)]
+#[serde(deny_unknown_fields)]
+struct Range {
+    partition: i32,
+    start: Option<i64>,
+    /// Exclusive.
+    end: Option<i64>,
+}
+
+pub(super) async fn scan(call: &Call) -> Outcome {
+    let request: Scan = call.body()?;
+    let limit = request.limit.unwrap_or(LIMIT_DEFAULT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(ApiError::invalid(format!(
+            "`limit` must be from 1 to {LIMIT_MAX}"
+        )));
+    }
+    if request.full && request.direction == Direction::Backward {
+        return Err(ApiError::invalid("`full` needs the direction `forward`"));
+    }
+    let (lanes, partition_count) = lanes(call, &request).await?;
+    let mut scanner = Scanner {
+        call,
+        search: Search::new(&request.search, request.search_in),
+        request: &request,
+        limit,
+        lanes,
+        scanned_records: 0,
+        scanned_bytes: 0,
+    };
+    Box::pin(scanner.run()).await?;
+    let records = lane::merge(&mut scanner.lanes, limit);
+    Ok(json!({
+        "records": records,
+        "complete": scanner.lanes.iter().all(Lane::is_complete),
+        "partitions": scanner.lanes.iter().map(Lane::json).collect::<Value>(),
+        "partition_count": partition_count,
+        "read_records": scanner.scanned_records,
+        "read_bytes": scanner.scanned_bytes,
+    }))
+}
+
+/// The requested ranges within the partitions' bounds, and the number of the topic's partitions.
+async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiError> {
+    let (name, cluster) = (&call.topic, &call.cluster);
+    let mut topic = cluster.client.topic(name, IfMissing::Fail).await?;
+    let count = topic.partitions.len();
+    let mut ranges = BTreeMap::new();
+    for range in request.ranges.iter().flatten() {
+        let id = PartitionId::new(range.partition);
+        if !topic.partitions.contains_key(&id) {
+            let text = format!("the topic has no partition {id}; it has {count}, numbered from 0");
+            return Err(ApiError::invalid(text));
+        }
+        if ranges.insert(id, (range.start, range.end)).is_some() {
+            return Err(ApiError::invalid(format!("partition {id} has two ranges")));
+        }
+    }
+    if request.ranges.is_none() {
+        ranges.extend(topic.partitions.keys().map(|id| (*id, (None, None))));
+    }
+    topic.partitions.retain(|id, _| ranges.contains_key(id));
+    let topics = Topics::from([(name.clone(), topic)]);
+    let unavailable = &mut Unavailable::default();
+    let end = match request.read_committed {
+        true => Position::LastStable,
+        false => Position::End,
+    };
+    let starts = cluster.offsets(&topics, Position::Start, unavailable).await;
+    let ends = cluster.offsets(&topics, end, unavailable).await;
+    let firsts = match request.time_ms {
+        Some(ms) => {
+            cluster
+                .offsets(&topics, Position::Time(ms), unavailable)
+                .await
+        }
+        None => BTreeMap::new(),
+    };
+    let lanes = ranges.into_iter().map(|(id, (start, end))| {
+        let place = (name.clone(), id);
+        let bounds = || {
+            let log = *starts.get(&place)?..*ends.get(&place)?;
+            let first = match request.time_ms {
+                Some(_) => firsts
+                    .get(&place)
+                    .map(|at| if *at < 0 { log.end } else { *at })?,
+                None => return Some((log, start)),
+            };
+            Some((log, start.max(Some(first))))
+        };
+        match bounds() {
+            Some((log, start)) => Lane::new(id, request.direction, log, start, end),
+            None => Lane::unavailable(id, request.direction),
+        }
+    });
+    Ok((lanes.collect(), count))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewRecord {
+    partition: Option<i32>,
+    key: Option<Payload>,
+    value: Option<Payload>,
+    #[serde(default)]
+    headers: Vec<NewHeader>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewHeader {
+    key: Payload,
+    value: Option<Payload>,
+}
+
+pub(super) async fn produce(call: &Call) -> Outcome {
+    let new: NewRecord = call.body()?;
+    let mut headers = Vec::new();
+    for header in new.headers {
+        headers.push(RecordHeader {
+            key: header.key.into_bytes()?,
+            value: header.value.map(Payload::into_bytes).transpose()?,
+        });
+    }
+    let record = ProducerRecord {
+        timestamp: call.clock.wall(),
+        key: new.key.map(Payload::into_bytes).transpose()?,
+        value: new.value.map(Payload::into_bytes).transpose()?,
+        headers,
+    };
+    let options = ProducerOptions {
+        delivery_timeout: Duration::from_secs(10),
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(call.cluster.client.clone(), options).await?;
+    let partition = new.partition.map(PartitionId::new);
+    let delivery = producer.send(&call.topic, partition, record).await?;
+    let delivered = delivery.await.map_err(|error| {
+        let mut failure = ApiError::from(error.cause);
+        if error.maybe_written {
+            failure.message += "; the record may still have been written";
+        }
+        failure
+    })?;
+    Ok(json!({
+        "partition": delivered.partition.get(),
+        "offset": delivered.offset.map(|offset| offset.get()),
+    }))
+}

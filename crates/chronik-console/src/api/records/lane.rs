@@ -1,0 +1,284 @@
+//! One partition's part of a scan, without I/O.
+//!
+//! ```text
+//! forward:   start ├── scanned ──┤ edge ── remaining ──┤ end
+//! backward:  start ├── remaining ── edge ├── scanned ──┤ end
+//! ```
+//! Keeps: every match in the range that is reported as scanned is in the response. A match that does
+//! not fit moves the edge back, so the next scan finds it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use chronik_types::PartitionId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Direction {
+    Forward,
+    #[default]
+    Backward,
+}
+
+impl Direction {
+    /// Orders timestamps so that the one to be returned first is the least.
+    pub(super) const fn rank(self, timestamp_ms: i64) -> i64 {
+        match self {
+            Self::Forward => timestamp_ms,
+            Self::Backward => timestamp_ms.saturating_neg(),
+        }
+    }
+}
+
+/// A matching record.
+pub(super) struct Found {
+    pub(super) offset: i64,
+    pub(super) rank: i64,
+    pub(super) json: Value,
+    pub(super) memory: usize,
+}
+
+/// See the module's documentation.
+pub(super) struct Lane {
+    pub(super) partition: PartitionId,
+    direction: Direction,
+    /// The partition's bounds; `None` if its leader did not respond.
+    log: Option<Range<i64>>,
+    range: Range<i64>,
+    /// The requested offsets below the log's start.
+    deleted: i64,
+    edge: i64,
+    /// In the order of the scan.
+    pub(super) found: VecDeque<Found>,
+    /// The rank of the furthest record that was read.
+    pub(super) frontier: Option<i64>,
+    pub(super) error: Option<String>,
+}
+
+/// The offsets that one round reads of a lane, always in ascending order.
+pub(super) struct Window {
+    pub(super) range: Range<i64>,
+    /// How many matches the lane can still take.
+    capacity: usize,
+    found: VecDeque<Found>,
+    /// Where the scanned offsets end because a match did not fit.
+    cut: Option<i64>,
+    frontier: Option<i64>,
+}
+
+impl Lane {
+    pub(super) fn new(
+        partition: PartitionId,
+        direction: Direction,
+        log: Range<i64>,
+        start: Option<i64>,
+        end: Option<i64>,
+    ) -> Self {
+        let within = |offset: i64| offset.max(log.start).min(log.end);
+        let first = within(start.unwrap_or(log.start));
+        let range = first..within(end.unwrap_or(log.end)).max(first);
+        let deleted_end = end.map_or(log.start, |end| end.clamp(0, log.start.max(0)));
+        Self {
+            partition,
+            direction,
+            deleted: start.map_or(0, |start| (deleted_end - start.max(0)).max(0)),
+            edge: match direction {
+                Direction::Forward => range.start,
+                Direction::Backward => range.end,
+            },
+            log: Some(log),
+            range,
+            found: VecDeque::new(),
+            frontier: None,
+            error: None,
+        }
+    }
+
+    pub(super) fn unavailable(partition: PartitionId, direction: Direction) -> Self {
+        Self {
+            log: None,
+            error: Some("the partition has no leader that responds".to_owned()),
+            ..Self::new(partition, direction, 0..0, None, None)
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.error.is_none() && self.split().1.is_empty()
+    }
+
+    /// The scanned and the remaining offsets.
+    const fn split(&self) -> (Range<i64>, Range<i64>) {
+        let (below, above) = (self.range.start..self.edge, self.edge..self.range.end);
+        match self.direction {
+            Direction::Forward => (below, above),
+            Direction::Backward => (above, below),
+        }
+    }
+
+    /// The next `offsets` offsets, unless the lane has ended or has `limit` matches.
+    pub(super) fn window(&self, offsets: i64, limit: usize) -> Option<Window> {
+        let range = match self.direction {
+            Direction::Forward => self.edge..self.range.end.min(self.edge.saturating_add(offsets)),
+            Direction::Backward => self.range.start.max(self.edge - offsets)..self.edge,
+        };
+        let capacity = limit.saturating_sub(self.found.len());
+        (self.error.is_none() && !range.is_empty() && capacity > 0).then(|| Window {
+            range,
+            capacity,
+            found: VecDeque::new(),
+            cut: None,
+            frontier: None,
+        })
+    }
+
+    /// Takes over a window that was read up to `position`. Going backward, only a whole window
+    /// adjoins the scanned offsets.
+    pub(super) fn absorb(&mut self, window: Window, position: i64) {
+        match self.direction {
+            Direction::Forward => {
+                self.edge = window.cut.unwrap_or_else(|| position.min(window.range.end));
+                self.found.extend(window.found);
+            }
+            Direction::Backward if position >= window.range.end => {
+                self.edge = window.cut.unwrap_or(window.range.start);
+                self.found.extend(window.found.into_iter().rev());
+            }
+            Direction::Backward => return,
+        }
+        self.frontier = window.frontier.or(self.frontier);
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let range = |range: Range<i64>| json!({ "start": range.start, "end": range.end });
+        let (scanned, remaining) = self.split();
+        let known = |value: Value| self.log.is_some().then_some(value);
+        json!({
+            "partition": self.partition.get(),
+            "log": self.log.clone().map(range),
+            "scanned": known(range(scanned)),
+            "remaining": known(range(remaining)),
+            "deleted": self.deleted,
+            "error": self.error,
+        })
+    }
+}
+
+impl Window {
+    /// Notes the window's next record, which is `Some` if it matches. Returns the memory of the match
+    /// that does not fit, if there is one.
+    pub(super) fn add(&mut self, direction: Direction, rank: i64, found: Option<Found>) -> usize {
+        if direction == Direction::Forward || self.frontier.is_none() {
+            self.frontier = Some(rank);
+        }
+        self.found.extend(found);
+        if self.found.len() <= self.capacity {
+            return 0;
+        }
+        let dropped = match direction {
+            Direction::Forward => self.found.pop_back(),
+            Direction::Backward => self.found.pop_front(),
+        };
+        let dropped = dropped.expect("the window is over its capacity");
+        self.cut = match direction {
+            Direction::Forward => self.cut.or(Some(dropped.offset)),
+            Direction::Backward => Some(dropped.offset + 1),
+        };
+        dropped.memory
+    }
+}
+
+/// Takes up to `limit` matches by timestamp, keeping each partition's order.
+pub(super) fn merge(lanes: &mut [Lane], limit: usize) -> Vec<Value> {
+    let mut records = Vec::new();
+    while records.len() < limit {
+        let heads = lanes.iter_mut().filter(|lane| !lane.found.is_empty());
+        let next = heads.min_by_key(|lane| lane.found[0].rank);
+        let Some(found) = next.and_then(|lane| lane.found.pop_front()) else {
+            break;
+        };
+        records.push(found.json);
+    }
+    for lane in lanes {
+        if let Some(left) = lane.found.front() {
+            lane.edge = left.offset + i64::from(lane.direction == Direction::Backward);
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Pages through three partitions in which every third offset matches. Every fourth window is
+    /// interrupted. Returns the matches in the order of the pages.
+    fn page_through(direction: Direction, limit: usize, offsets: i64) -> Vec<(i64, i64)> {
+        let mut remaining = [5..40, 0..0, 0..17];
+        let (mut seen, mut windows) = (Vec::new(), 0);
+        while remaining.iter().any(|range| !range.is_empty()) {
+            let lane = |(id, range): (i32, &Range<i64>)| {
+                let (start, end) = (Some(range.start), Some(range.end));
+                Lane::new(PartitionId::new(id), direction, 0..40, start, end)
+            };
+            let mut lanes: Vec<_> = (0..).zip(&remaining).map(lane).collect();
+            for lane in &mut lanes {
+                let Some(mut window) = lane.window(offsets, limit) else {
+                    continue;
+                };
+                windows += 1;
+                let position = window.range.end - i64::from(windows % 4 == 0);
+                for offset in window.range.start..position {
+                    let rank = direction.rank(offset * 7 % 11);
+                    let found = (offset % 3 == 0).then(|| Found {
+                        offset,
+                        rank,
+                        json: json!([lane.partition.get(), offset]),
+                        memory: 1,
+                    });
+                    window.add(direction, rank, found);
+                }
+                lane.absorb(window, position);
+            }
+            let page = merge(&mut lanes, limit);
+            assert!(page.len() <= limit);
+            seen.extend(
+                page.into_iter()
+                    .map(|v| serde_json::from_value::<(i64, i64)>(v).unwrap()),
+            );
+            remaining = [0, 1, 2].map(|index| lanes[index].split().1);
+        }
+        seen
+    }
+
+    #[test]
+    fn paging_returns_every_match_once_and_in_each_partitions_order() {
+        for (limit, offsets) in [(1, 1), (1, 20), (2, 7), (3, 100), (100, 4)] {
+            for direction in [Direction::Forward, Direction::Backward] {
+                let mut seen = page_through(direction, limit, offsets);
+                if direction == Direction::Backward {
+                    seen.reverse();
+                }
+                seen.sort_by_key(|(partition, _)| *partition);
+                let first = (6..40).step_by(3).map(|offset| (0, offset));
+                let expected = first.chain((0..17).step_by(3).map(|offset| (2, offset)));
+                assert_eq!(
+                    seen,
+                    expected.collect::<Vec<_>>(),
+                    "{direction:?} {limit} {offsets}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn requested_offsets_that_were_deleted_are_counted() {
+        let lane =
+            |start, end| Lane::new(PartitionId::new(0), Direction::Forward, 10..20, start, end);
+        assert_eq!(lane(Some(4), None).deleted, 6);
+        assert_eq!(lane(Some(4), Some(7)).deleted, 3);
+        assert_eq!(lane(None, None).deleted, 0);
+        assert!(lane(Some(i64::MAX), Some(i64::MIN)).is_complete());
+    }
+}

@@ -1,0 +1,171 @@
+//! SCRAM users, ACLs and client quotas.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use axum::http::StatusCode;
+use chronik_client::{AclBinding, QuotaEntity, ScramMechanism, Secret};
+use chronik_controller::acl::{AclOperation, PatternType, Permission, ResourceType};
+use chronik_types::ErrorCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Call, Outcome};
+use crate::error::ApiError;
+
+/// Kafka's default.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
+
+pub(super) async fn users(call: &Call) -> Outcome {
+    let users = call.cluster.client.users().await?;
+    let items = users.iter().map(|(name, credentials)| {
+        let mechanisms: Vec<_> = credentials
+            .keys()
+            .map(|mechanism| mechanism.name())
+            .collect();
+        json!({ "name": name, "mechanisms": mechanisms })
+    });
+    Ok(json!({ "items": items.collect::<Value>() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Password {
+    password: String,
+}
+
+/// Sets the password for every SCRAM mechanism, so that no old password remains.
+pub(super) async fn set_user(call: &Call) -> Outcome {
+    let (name, body): (_, Password) = (call.name()?, call.body()?);
+    if body.password.is_empty() {
+        return Err(ApiError::invalid("the password is empty"));
+    }
+    let (password, client) = (Secret::new(&body.password), &call.cluster.client);
+    for mechanism in ScramMechanism::ALL {
+        client
+            .set_credential(&name, mechanism, &password, ITERATIONS)
+            .await?;
+    }
+    Ok(json!({}))
+}
+
+pub(super) async fn delete_user(call: &Call) -> Outcome {
+    let (name, client) = (call.name()?, &call.cluster.client);
+    let Some(credentials) = client.users().await?.remove(&name) else {
+        let (code, text) = (
+            ErrorCode::ResourceNotFound,
+            format!("user {name} does not exist"),
+        );
+        return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
+    };
+    for mechanism in credentials.into_keys() {
+        client.delete_credential(&name, mechanism).await?;
+    }
+    Ok(json!({}))
+}
+
+pub(super) async fn acls(call: &Call) -> Outcome {
+    let acls = call.cluster.client.acls().await?;
+    let items = acls.iter().map(|acl| {
+        json!({
+            "principal": acl.principal,
+            "host": acl.host,
+            "permission": Permission::from_code(acl.permission).map(Permission::name),
+            "operation": AclOperation::from_code(acl.operation).map(AclOperation::name),
+            "resource_type": ResourceType::from_code(acl.resource_type).map(ResourceType::name),
+            "pattern_type": PatternType::from_code(acl.pattern_type).map(PatternType::name),
+            "resource": acl.name,
+        })
+    });
+    Ok(json!({ "items": items.collect::<Value>() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Acls {
+    items: Vec<Acl>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Acl {
+    principal: String,
+    host: String,
+    permission: String,
+    operation: String,
+    resource_type: String,
+    pattern_type: String,
+    resource: String,
+}
+
+pub(super) async fn create_acls(call: &Call) -> Outcome {
+    call.cluster.client.create_acls(&bindings(call)?).await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn delete_acls(call: &Call) -> Outcome {
+    call.cluster.client.delete_acls(&bindings(call)?).await?;
+    Ok(json!({}))
+}
+
+fn bindings(call: &Call) -> Result<Vec<AclBinding>, ApiError> {
+    macro_rules! code {
+        ($kind:ty, $name:expr) => {
+            code_of(
+                &$name,
+                <$kind>::VALUES
+                    .iter()
+                    .map(|v| (v.name(), v.code()))
+                    .collect(),
+            )?
+        };
+    }
+    let binding = |acl: Acl| {
+        Ok(AclBinding {
+            resource_type: code!(ResourceType, acl.resource_type),
+            pattern_type: code!(PatternType, acl.pattern_type),
+            operation: code!(AclOperation, acl.operation),
+            permission: code!(Permission, acl.permission),
+            name: acl.resource,
+            principal: acl.principal,
+            host: acl.host,
+        })
+    };
+    call.body::<Acls>()?
+        .items
+        .into_iter()
+        .map(binding)
+        .collect()
+}
+
+fn code_of(name: &str, codes: BTreeMap<&str, i8>) -> Result<i8, ApiError> {
+    codes.get(name).copied().ok_or_else(|| {
+        let known: Vec<_> = codes.into_keys().collect();
+        ApiError::invalid(format!("{name:?} is not one of {}", known.join(", ")))
+    })
+}
+
+pub(super) async fn quotas(call: &Call) -> Outcome {
+    let quotas = call.cluster.client.quotas().await?;
+    let items = quotas.iter();
+    let items = items.map(|(entity, limits)| json!({ "entity": entity, "limits": limits }));
+    Ok(json!({ "items": items.collect::<Value>() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Quota {
+    entity: QuotaEntity,
+    /// `None` removes a limit.
+    limits: BTreeMap<String, Option<f64>>,
+}
+
+pub(super) async fn set_quota(call: &Call) -> Outcome {
+    let quota: Quota = call.body()?;
+    let limits: Vec<_> = quota.limits.into_iter().collect();
+    call.cluster
+        .client
+        .alter_quota(&quota.entity, &limits)
+        .await?;
+    Ok(json!({}))
+}

@@ -1,0 +1,217 @@
+//! Topics: the list, one topic's partitions and configuration, and changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{ConfigChange, IfMissing, NewTopic, Partition};
+use chronik_protocol::generated as m;
+use chronik_types::{NodeId, PartitionId};
+use m::describe_log_dirs_request::DescribableLogDirTopic;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Call, Outcome, node_ids};
+use crate::cluster::{Place, Position, Topics, Unavailable};
+use crate::error::ApiError;
+
+/// The bytes of each replica.
+type Sizes = BTreeMap<Place, BTreeMap<NodeId, i64>>;
+
+pub(super) async fn list(call: &Call) -> Outcome {
+    let topics = call.cluster.client.all_topics().await?;
+    let mut unavailable = Unavailable::default();
+    let sizes = sizes(call, None, &mut unavailable).await?;
+    let starts = call
+        .cluster
+        .offsets(&topics, Position::Start, &mut unavailable)
+        .await;
+    let ends = call
+        .cluster
+        .offsets(&topics, Position::End, &mut unavailable)
+        .await;
+    let items = topics.iter().map(|(name, topic)| {
+        let (mut records, mut bytes) = (Some(0), Some(0));
+        let mut place = (name.clone(), PartitionId::new(0));
+        for (id, partition) in &topic.partitions {
+            place.1 = *id;
+            let bounds = starts.get(&place).zip(ends.get(&place));
+            records = records.zip(bounds).map(|(sum, (start, end))| sum + (end - start).max(0));
+            let size = leader_bytes(&sizes, &place, partition);
+            bytes = bytes.zip(size).map(|(sum, size)| sum + size);
+        }
+        let partitions = || topic.partitions.values();
+        let is_led = |partition: &&Partition| partition.leader.is_some();
+        json!({
+            "name": name,
+            "internal": topic.internal,
+            "partitions": topic.partitions.len(),
+            "replication_factor": partitions().map(|p| p.replicas.len()).min().unwrap_or(0),
+            "offline": partitions().filter(|p| !is_led(p)).count(),
+            "under_replicated": partitions().filter(is_led).filter(|p| p.isr.len() < p.replicas.len()).count(),
+            "records": records,
+            "bytes": bytes,
+        })
+    });
+    Ok(json!({ "items": items.collect::<Value>(), "unavailable": unavailable.json() }))
+}
+
+pub(super) async fn describe(call: &Call) -> Outcome {
+    let (name, cluster) = (&call.topic, &call.cluster);
+    let topic = cluster.client.topic(name, IfMissing::Fail).await?;
+    let operations = cluster
+        .topic_operations(&BTreeSet::from([name.clone()]))
+        .await?;
+    let only = DescribableLogDirTopic {
+        topic: name.into(),
+        partitions: topic.partitions.keys().map(|id| id.get()).collect(),
+    };
+    let mut unavailable = Unavailable::default();
+    let sizes = sizes(call, Some(vec![only]), &mut unavailable).await?;
+    let topics = Topics::from([(name.clone(), topic.clone())]);
+    let starts = cluster
+        .offsets(&topics, Position::Start, &mut unavailable)
+        .await;
+    // Before the ends, so that it is never beyond them.
+    let stable = cluster
+        .offsets(&topics, Position::LastStable, &mut unavailable)
+        .await;
+    let ends = cluster
+        .offsets(&topics, Position::End, &mut unavailable)
+        .await;
+    let partitions = topic.partitions.iter().map(|(id, partition)| {
+        let place = (name.clone(), *id);
+        json!({
+            "partition": id.get(),
+            "leader": partition.leader.map(NodeId::get),
+            "leader_epoch": partition.leader_epoch.map(|epoch| epoch.get()),
+            "replicas": node_ids(&partition.replicas),
+            "isr": node_ids(&partition.isr),
+            "log_start_offset": starts.get(&place),
+            "last_stable_offset": stable.get(&place),
+            "high_watermark": ends.get(&place),
+            "bytes": leader_bytes(&sizes, &place, partition),
+        })
+    });
+    Ok(json!({
+        "name": name,
+        "id": topic.id.map(|id| id.to_string()),
+        "internal": topic.internal,
+        "operations": operations.get(name).cloned().unwrap_or_default(),
+        "partitions": partitions.collect::<Value>(),
+        "unavailable": unavailable.json(),
+    }))
+}
+
+/// The configuration, with the topic's own values first.
+pub(super) async fn configs(call: &Call) -> Outcome {
+    let mut entries = call
+        .cluster
+        .client
+        .describe_topic_configs(&call.topic)
+        .await?;
+    entries.sort_by_cached_key(|entry| {
+        let source = entry.source.name();
+        (source != "topic", source == "default", entry.name.clone())
+    });
+    let items = entries.iter().map(|entry| {
+        json!({
+            "name": entry.name,
+            "value": entry.value,
+            "source": entry.source.name(),
+            "read_only": entry.read_only,
+        })
+    });
+    Ok(json!({ "items": items.collect::<Value>() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Creation {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+}
+
+pub(super) async fn create(call: &Call) -> Outcome {
+    let creation: Creation = call.body()?;
+    let topic = NewTopic {
+        name: creation.name,
+        partitions: creation.partitions,
+        replication_factor: creation.replication_factor,
+        configs: creation.configs.into_iter().collect(),
+    };
+    call.cluster.client.create_topic(&topic).await?;
+    Ok(json!({}))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Alteration {
+    partitions: Option<i32>,
+    /// `None` resets a setting to its default.
+    #[serde(default)]
+    configs: BTreeMap<String, Option<String>>,
+}
+
+pub(super) async fn alter(call: &Call) -> Outcome {
+    let (alteration, client): (Alteration, _) = (call.body()?, &call.cluster.client);
+    let mut changes = Vec::new();
+    for (name, value) in alteration.configs {
+        changes.push(match value {
+            Some(value) => ConfigChange::Set(name, value),
+            None => ConfigChange::Delete(name),
+        });
+    }
+    match (alteration.partitions, changes.is_empty()) {
+        (Some(count), true) => client.create_partitions(&call.topic, count).await?,
+        (None, false) => client.alter_topic_configs(&call.topic, &changes).await?,
+        // The two are separate Kafka requests, so half of the change could fail.
+        _ => return Err(ApiError::invalid("give either `partitions` or `configs`")),
+    }
+    Ok(json!({}))
+}
+
+pub(super) async fn delete(call: &Call) -> Outcome {
+    call.cluster.client.delete_topic(&call.topic).await?;
+    Ok(json!({}))
+}
+
+/// The sizes of the replicas of some topics or of all; none without Describe on the cluster.
+async fn sizes(
+    call: &Call,
+    topics: Option<Vec<DescribableLogDirTopic>>,
+    unavailable: &mut Unavailable,
+) -> Result<Sizes, ApiError> {
+    let mut sizes = Sizes::new();
+    if call.cluster.operations().await?.is_empty() {
+        return Ok(sizes);
+    }
+    let request = m::DescribeLogDirsRequest {
+        topics,
+        ..Default::default()
+    };
+    let mut requests = Vec::new();
+    for node in call.cluster.nodes() {
+        requests.push((node, request.clone()));
+    }
+    for (node, response) in call.cluster.ask_each(requests, 4, unavailable).await {
+        for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+            for replica in &topic.partitions {
+                let place = (
+                    topic.name.to_string(),
+                    PartitionId::new(replica.partition_index),
+                );
+                sizes
+                    .entry(place)
+                    .or_default()
+                    .insert(node, replica.partition_size);
+            }
+        }
+    }
+    Ok(sizes)
+}
+
+fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<i64> {
+    sizes.get(place)?.get(&partition.leader?).copied()
+}

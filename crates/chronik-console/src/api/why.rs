@@ -1,0 +1,64 @@
+//! Causes that only the nodes know: lagging followers, open transactions, denials and clients.
+
+use serde_json::{Value, json};
+
+use super::{Call, Outcome};
+use crate::cluster::Unavailable;
+use crate::node::Report;
+
+/// The most transactions in a response, the oldest first.
+const TRANSACTIONS_MAX: usize = 1000;
+
+pub(super) async fn replicas(call: &Call) -> Outcome {
+    gather(call, Report::Followers).await
+}
+
+pub(super) async fn denials(call: &Call) -> Outcome {
+    gather(call, Report::Denials).await
+}
+
+pub(super) async fn clients(call: &Call) -> Outcome {
+    gather(call, Report::Clients).await
+}
+
+pub(super) async fn transactions(call: &Call) -> Outcome {
+    let (topic, client) = (call.parameter("topic")?, &call.cluster.client);
+    let mut found = Box::pin(client.open_transactions(topic.as_deref())).await?;
+    found.open.sort_by_key(|open| open.started);
+    let items = found.open.iter().take(TRANSACTIONS_MAX).map(|open| {
+        json!({
+            "topic": open.topic,
+            "partition": open.partition.get(),
+            "start_offset": open.start_offset.get(),
+            "holds_last_stable_offset": open.holds_last_stable_offset,
+            "transactional_id": open.transactional_id,
+            "producer_id": open.producer.identity.id.get(),
+            "producer_epoch": open.producer.identity.epoch.get(),
+            "started_ms": open.started.map(|at| at.as_millis()),
+            "hanging": open.hanging.map(|reason| reason.to_string()),
+        })
+    });
+    Ok(json!({
+        "items": items.collect::<Value>(),
+        "left_out": found.open.len().saturating_sub(TRANSACTIONS_MAX),
+        "unchecked_partitions": found.unchecked.len(),
+        "unchecked_reason": found.unchecked_reason,
+    }))
+}
+
+/// The items of all nodes' reports, each with its node.
+async fn gather(call: &Call, report: Report) -> Outcome {
+    let mut unavailable = Unavailable::default();
+    let (mut items, mut left_out) = (Vec::new(), 0_u64);
+    for (node, mut report) in call.cluster.reports(report, &mut unavailable).await? {
+        left_out = left_out.saturating_add(report["left_out"].as_u64().unwrap_or(0));
+        let listed = report.get_mut("items").and_then(Value::as_array_mut);
+        for mut item in listed.map(std::mem::take).unwrap_or_default() {
+            if let Some(fields) = item.as_object_mut() {
+                fields.insert("node".to_owned(), node.get().into());
+                items.push(item);
+            }
+        }
+    }
+    Ok(json!({ "items": items, "left_out": left_out, "unavailable": unavailable.json() }))
+}

@@ -1,0 +1,52 @@
+//! The web console: its pages, and the JSON API under `/api/v1`.
+//!
+//! ```text
+//! request ─► guard (Host, Origin) ─► assets
+//!                                 └► login ─► mode ─► handler ─► chronik-client ─► Node
+//! ```
+//! Handlers reach the cluster only as the logged-in [`User`], so the console has no rights of its own.
+//! Between requests it keeps nothing but login sessions: no task, timer, connection or cache.
+//! Absent: checking credentials and ACLs, which the node does. The pages' source is in `web/`.
+
+mod api;
+mod cluster;
+mod error;
+mod guard;
+mod node;
+mod response;
+mod sessions;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::Response;
+
+use self::api::Api;
+pub use self::guard::{Mode, Options};
+pub use self::node::{LoginError, Node, NodeRequest, Report, User};
+/// The line and the headers of an HTTP request.
+pub use axum::http::request::Parts;
+
+/// The console, which serves every path that it is given.
+pub fn router(node: Arc<dyn Node>, options: Options) -> Router {
+    let api = Arc::new(Api::new(node, options));
+    Router::new().fallback(serve).with_state(api)
+}
+
+async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let is_api = head.uri.path().starts_with("/api/");
+    let mut response = match (api.options.check(&head), response::asset(&head)) {
+        (Err(error), _) if is_api => response::error(&head, &error),
+        (Err(error), _) => response::text(error.status, &error.message),
+        (Ok(()), Some(asset)) => asset,
+        (Ok(()), None) if is_api => match Box::pin(api.serve(&head, body)).await {
+            Ok(value) => response::json(&head, &value),
+            Err(error) => response::error(&head, &error),
+        },
+        (Ok(()), None) => response::text(axum::http::StatusCode::NOT_FOUND, "no such page"),
+    };
+    guard::add_security_headers(response.headers_mut());
+    response
+}

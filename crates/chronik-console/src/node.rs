@@ -1,0 +1,75 @@
+//! What the console needs from the node that it runs in. The binary connects the two.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::http::request::Parts;
+use bytes::Bytes;
+use chronik_io::task::BoxFuture;
+use chronik_types::{NodeId, Principal};
+
+/// The node whose HTTP listener serves the console.
+pub trait Node: Send + Sync {
+    /// The address of a request's client.
+    fn client_address(&self, request: &Parts) -> Option<SocketAddr>;
+
+    /// Identifies a client by its `Authorization` header or its certificate, or as anonymous.
+    fn log_in<'a>(&'a self, request: &'a Parts)
+    -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
+}
+
+/// Why a request has no user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoginError {
+    /// The request has no credentials.
+    Required,
+    /// The credentials are wrong.
+    Rejected,
+    /// The node cannot check them now, for this reason.
+    Unavailable(String),
+}
+
+/// A user of the console, with its access to the cluster.
+pub trait User: Send + Sync {
+    /// The principal that ACLs apply to.
+    fn principal(&self) -> &Principal;
+
+    /// Whether the user has proved its identity.
+    fn is_authenticated(&self) -> bool;
+
+    /// Whether the login's credential still exists and has not expired.
+    fn is_valid(&self) -> bool;
+
+    /// The node that serves the console.
+    fn node_id(&self) -> NodeId;
+
+    /// The registered nodes, each with an address that it advertises to clients.
+    fn advertised_addresses(&self) -> BTreeMap<NodeId, String>;
+
+    /// Has a node serve a request of this user. The error is the reason why there is no response.
+    /// Kafka responses give each broker the address `node-ID:0`.
+    fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>>;
+}
+
+/// A request to one node.
+#[derive(Clone, Debug)]
+pub enum NodeRequest {
+    /// A Kafka request without its size prefix; the response has none either.
+    Kafka(Bytes),
+    /// The response is JSON: `null` if the user may not have the report.
+    Report(Report),
+}
+
+/// What a node knows beyond the Kafka protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Report {
+    /// Counters of bytes, records and produce latency.
+    Traffic,
+    /// The connected clients.
+    Clients,
+    /// The latest denials.
+    Denials,
+    /// The followers that are out of sync, of the partitions that the node leads.
+    Followers,
+}

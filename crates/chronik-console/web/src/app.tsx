@@ -1,0 +1,174 @@
+// The console's frame: login, navigation, theme and keyboard shortcuts.
+
+import { type JSX, render } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import "uplot/dist/uPlot.min.css";
+import { LOGGED_OUT, logOut, useQuery } from "./api";
+import { GroupPage } from "./pages/group";
+import { GroupsPage } from "./pages/groups";
+import { LoginPage } from "./pages/login";
+import { OverviewPage } from "./pages/overview";
+import { SecurityPage } from "./pages/security";
+import { TopicPage } from "./pages/topic";
+import { TopicsPage } from "./pages/topics";
+import { WhyPage } from "./pages/why";
+import { href, useLocation } from "./route";
+import { SessionContext, useSession } from "./session";
+import "./style.css";
+import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
+import { DONE, Options } from "./ui/dialog";
+
+const THEME = "chronik.theme";
+/** `g` and then a section's first letter opens it. */
+const SECTIONS: [IconName, string][] = [
+  ["overview", "Overview"],
+  ["topics", "Topics"],
+  ["groups", "Groups"],
+  ["why", "Why"],
+  ["security", "Security"],
+];
+
+function App(): JSX.Element | null {
+  const session = useQuery("GET /session", 30_000);
+  const isLoggedIn = session.data !== undefined;
+  useEffect(() => {
+    if (!isLoggedIn) return;
+    // A new page also drops everything that the previous user has loaded.
+    const reload = (): void => location.reload();
+    addEventListener(LOGGED_OUT, reload);
+    return () => removeEventListener(LOGGED_OUT, reload);
+  }, [isLoggedIn]);
+  if (session.error?.status === 401) return <LoginPage onLogin={session.reload} />;
+  if (!session.data) {
+    return session.error ? (
+      <div class="alone">
+        <Failure error={session.error} retry={session.reload} />
+      </div>
+    ) : null;
+  }
+  return (
+    <SessionContext.Provider value={session.data}>
+      <Sidebar />
+      <main>
+        <Page />
+      </main>
+      <Toast />
+    </SessionContext.Provider>
+  );
+}
+
+function Page(): JSX.Element {
+  const [section, name, tab] = useLocation().path;
+  const mayDescribeCluster = useSession().cluster_operations.length > 0;
+  switch (section || (mayDescribeCluster ? "overview" : "topics")) {
+    case "overview":
+      return <OverviewPage />;
+    case "topics":
+      return name ? <TopicPage key={name} name={name} tab={tab || "records"} /> : <TopicsPage />;
+    case "groups":
+      return name === undefined ? <GroupsPage /> : <GroupPage key={name} name={name} />;
+    case "why":
+      return <WhyPage tab={name || "replicas"} />;
+    case "security":
+      return <SecurityPage tab={name || "users"} />;
+    default:
+      return <Empty title="This page does not exist" />;
+  }
+}
+
+function Sidebar(): JSX.Element {
+  const session = useSession();
+  const current = useLocation().path[0] || (session.cluster_operations.length > 0 ? "overview" : "topics");
+  const chooseTheme = (theme: string): void => {
+    localStorage.setItem(THEME, theme);
+    applyTheme();
+  };
+  return (
+    <aside>
+      <a class="brand" href="#/">
+        <img src="console/icon.svg" alt="" /> Chronik
+      </a>
+      <nav aria-label="Main">
+        {SECTIONS.map(([id, label]) => (
+          <a
+            key={id}
+            href={href([id])}
+            aria-current={id === current ? "page" : undefined}
+            title={`Shortcut: g, then ${id.charAt(0)}`}
+          >
+            <Icon name={id} /> {label}
+          </a>
+        ))}
+      </nav>
+      <footer>
+        {session.read_only_reason && (
+          <details>
+            <summary>
+              <Badge tone="warn">Read-only</Badge>
+            </summary>
+            {session.read_only_reason}
+          </details>
+        )}
+        <strong>{session.authenticated ? session.principal.replace(/^User:/, "") : "No login"}</strong>
+        <span>
+          Node {session.node} · {session.version} · <a href="api/v1/openapi.json">API</a>
+        </span>
+        <div>
+          <select
+            aria-label="Theme"
+            value={localStorage.getItem(THEME) ?? "system"}
+            onChange={(event) => chooseTheme(event.currentTarget.value)}
+          >
+            <Options of={{ system: "Auto", light: "Light", dark: "Dark" }} />
+          </select>
+          {session.authenticated && (
+            <button type="button" onClick={logOut}>
+              Log out
+            </button>
+          )}
+        </div>
+      </footer>
+    </aside>
+  );
+}
+
+function Toast(): JSX.Element {
+  const [text, setText] = useState("");
+  useEffect(() => {
+    let timer = 0;
+    const show = (event: Event): void => {
+      setText((event as CustomEvent<string>).detail);
+      clearTimeout(timer);
+      timer = window.setTimeout(() => setText(""), 5000);
+    };
+    addEventListener(DONE, show);
+    return () => removeEventListener(DONE, show);
+  }, []);
+  return <output class="toast">{text}</output>;
+}
+
+const prefersDark = matchMedia("(prefers-color-scheme: dark)");
+
+function applyTheme(): void {
+  const chosen = localStorage.getItem(THEME) ?? "system";
+  document.documentElement.dataset.theme = chosen === "system" ? (prefersDark.matches ? "dark" : "light") : chosen;
+}
+
+let previousKey = "";
+
+function handleShortcut(event: KeyboardEvent): void {
+  const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
+  if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+  const section = SECTIONS.find(([id]) => previousKey === "g" && id.charAt(0) === event.key);
+  previousKey = section ? "" : event.key;
+  if (section) location.hash = href([section[0]]);
+  if (event.key === "/") {
+    event.preventDefault();
+    document.querySelector<HTMLInputElement>("input[type=search]")?.focus();
+  }
+}
+
+applyTheme();
+prefersDark.addEventListener("change", applyTheme);
+addEventListener("keydown", handleShortcut);
+render(<App />, document.getElementById("app") ?? document.body);

@@ -1,0 +1,53 @@
+// Numbers, sizes and times for people. A missing value is a dash.
+
+type Maybe = number | null | undefined;
+
+export const MISSING = "–";
+const whole = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
+const brief = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+
+export const count = (value: Maybe): string => (value == null ? MISSING : whole.format(value));
+export const compact = (value: Maybe): string => (value == null ? MISSING : brief.format(value));
+export const counted = (value: number, noun: string): string => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+function rounded(value: number): string {
+  return String(Number(value.toFixed(value < 10 ? 1 : 0)));
+}
+
+export function size(bytes: Maybe): string {
+  if (bytes == null) return MISSING;
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${rounded(bytes / 1024 ** power)} ${units[power]}`;
+}
+
+export function duration(ms: Maybe): string {
+  if (ms == null) return MISSING;
+  const units: [number, string][] = [
+    [86_400_000, "d"],
+    [3_600_000, "h"],
+    [60_000, "min"],
+    [1000, "s"],
+  ];
+  const [unit, name] = units.find(([unit]) => ms >= unit) ?? [1, "ms"];
+  return `${rounded(ms / unit)} ${name}`;
+}
+
+export const ago = (ms: Maybe): string => (ms == null ? MISSING : ms < 1000 ? "just now" : `${duration(ms)} ago`);
+
+/** Local time as `2026-01-31 23:59:59.999`. */
+export function dateTime(ms: number): string {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  return Number.isNaN(local.getTime()) ? String(ms) : local.toISOString().replace("T", " ").slice(0, -1);
+}
+
+/** A message of the server as a sentence. */
+export const sentence = (text: string): string =>
+  text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
+
+/** `TRANSACTIONAL_ID` as `Transactional id`. */
+export const word = (name: string): string => name.charAt(0) + name.slice(1).toLowerCase().replaceAll("_", " ");
+
+export function sum<T>(items: T[], value: (item: T) => Maybe): number {
+  return items.reduce((total, item) => total + (value(item) ?? 0), 0);
+}

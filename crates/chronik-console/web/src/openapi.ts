@@ -1,0 +1,470 @@
+// The routes of /api/v1. The build writes them to openapi.json, and the pages take their types from here.
+
+import {
+  about,
+  array,
+  boolean,
+  choice,
+  integer,
+  map,
+  nullable,
+  number,
+  object,
+  type Schema,
+  string,
+  type Type,
+} from "./schema";
+
+const maybeInteger = nullable(integer);
+const maybeString = nullable(string);
+const nodes = array(integer);
+const nothing = object({});
+const items = <T>(item: Schema<T>) => object({ items: array(item) });
+const unavailable = about(
+  "The nodes that did not contribute to this response.",
+  array(object({ node: integer, reason: string })),
+);
+const partial = <T>(item: Schema<T>) => object({ items: array(item), unavailable });
+const report = <T>(item: Schema<T>) => object({ items: array(item), left_out: integer, unavailable });
+
+const session = object({
+  principal: string,
+  authenticated: boolean,
+  read_only_reason: about("Why changes are refused; null if they are allowed.", maybeString),
+  cluster_operations: about("Empty without Describe on the cluster.", array(string)),
+  cluster_id: maybeString,
+  node: about("The node that serves the console.", integer),
+  version: string,
+});
+
+const node = object({
+  node: integer,
+  address: maybeString,
+  rack: maybeString,
+  state: string,
+  role: maybeString,
+  metadata_behind: maybeInteger,
+  disk_total_bytes: maybeInteger,
+  disk_usable_bytes: maybeInteger,
+  version: maybeString,
+  maintenance: nullable(boolean),
+  drain: maybeString,
+  replicas: maybeInteger,
+  leaders: maybeInteger,
+});
+
+const unhealthyPartition = object({
+  topic: string,
+  partition: integer,
+  state: string,
+  leader: maybeInteger,
+  replicas: nodes,
+  isr: nodes,
+  missing: array(object({ node: integer, why: string })),
+  command: maybeString,
+});
+
+const move = object({
+  topic: string,
+  partition: integer,
+  from: nodes,
+  to: nodes,
+  bytes: integer,
+  copied_bytes: integer,
+  cause: string,
+  started: boolean,
+  stall: maybeString,
+});
+
+const cluster = about(
+  "The output of `chronik cluster status --json`, with at most 500 unhealthy partitions and moves.",
+  object({
+    cluster_id: string,
+    healthy: boolean,
+    problems: array(string),
+    warnings: array(string),
+    notes: array(string),
+    metadata: nullable(
+      object({ controller: integer, epoch: integer, voters: maybeInteger, failures_tolerated: maybeInteger }),
+    ),
+    moves: nullable(object({ count: integer, stalled: integer, bytes: integer, copied_bytes: integer })),
+    move_list: array(move),
+    nodes: array(node),
+    topics: integer,
+    partitions: integer,
+    unhealthy_partitions: array(unhealthyPartition),
+    unhealthy_partition_count: integer,
+  }),
+);
+
+const counters = object({
+  node: integer,
+  at_ms: integer,
+  produced_bytes: integer,
+  produced_records: integer,
+  fetched_bytes: integer,
+  connections: integer,
+  produce_latency: about(
+    "Pairs of an upper bound in seconds (null is infinite) and a cumulative count.",
+    array(array(nullable(number))),
+  ),
+});
+
+const listedTopic = object({
+  name: string,
+  internal: boolean,
+  partitions: integer,
+  replication_factor: integer,
+  offline: integer,
+  under_replicated: integer,
+  records: about("End offsets minus start offsets; null if a leader did not respond.", maybeInteger),
+  bytes: about("The leaders' replicas; null without Describe on the cluster.", maybeInteger),
+});
+
+const topic = object({
+  name: string,
+  id: maybeString,
+  internal: boolean,
+  operations: array(string),
+  partitions: array(
+    object({
+      partition: integer,
+      leader: maybeInteger,
+      leader_epoch: maybeInteger,
+      replicas: nodes,
+      isr: nodes,
+      log_start_offset: maybeInteger,
+      last_stable_offset: maybeInteger,
+      high_watermark: maybeInteger,
+      bytes: maybeInteger,
+    }),
+  ),
+  unavailable,
+});
+
+const bytes = about(
+  "Has `text` if the bytes are UTF-8, else `base64`.",
+  object({ size: integer }, { text: string, base64: string }),
+);
+const newBytes = about("Exactly one of the two.", object({}, { text: string, base64: string }));
+const record = object({
+  partition: integer,
+  offset: integer,
+  timestamp_ms: integer,
+  key: nullable(bytes),
+  value: nullable(bytes),
+  headers: array(object({ key: bytes, value: nullable(bytes) })),
+  truncated: about("Whether a part is cut; scan with `full` for all of it.", boolean),
+});
+const offsets = nullable(about("The end is exclusive.", object({ start: integer, end: integer })));
+
+const scanRequest = object(
+  {},
+  {
+    direction: about("The default is backward: the newest first.", choice("forward", "backward")),
+    ranges: about(
+      "The default is all partitions, whole.",
+      array(object({ partition: integer }, { start: integer, end: integer })),
+    ),
+    time_ms: about("Leaves out the offsets before the first record at or after this time.", integer),
+    limit: about("From 1 to 1000; the default is 50.", integer),
+    search: about("A substring; the case of ASCII letters is ignored. A header is searched as key=value.", string),
+    search_in: choice("all", "key", "value", "headers"),
+    read_committed: boolean,
+    full: about("Return records whole. Only forward.", boolean),
+    quick: about("Read about 1 MiB at most, for a live tail.", boolean),
+  },
+);
+
+const scan = object({
+  records: about("Every match within the scanned offsets.", array(record)),
+  complete: about("Whether all requested offsets were scanned. Otherwise, continue with the remaining ones.", boolean),
+  partitions: array(
+    object({
+      partition: integer,
+      log: offsets,
+      scanned: offsets,
+      remaining: offsets,
+      deleted: about("Requested offsets below the start of the log.", integer),
+      error: maybeString,
+    }),
+  ),
+  partition_count: integer,
+  read_records: integer,
+  read_bytes: integer,
+});
+
+const listedGroup = object({
+  name: string,
+  state: string,
+  protocol_type: string,
+  coordinator: integer,
+  members: maybeInteger,
+  topics: array(string),
+  lag: maybeInteger,
+  last_rebalance: nullable(object({ at_ms: integer, what: string })),
+});
+
+const group = object({
+  name: string,
+  state: string,
+  protocol_type: string,
+  protocol: string,
+  coordinator: maybeInteger,
+  members: array(object({ id: string, instance_id: maybeString, client_id: string, host: string })),
+  partitions: array(
+    object({
+      topic: string,
+      partition: integer,
+      committed_offset: maybeInteger,
+      log_start_offset: maybeInteger,
+      high_watermark: maybeInteger,
+      lag: maybeInteger,
+      lag_ms: about(
+        "The age of the first unread record, for the 64 partitions with the most lag. Needs Read.",
+        maybeInteger,
+      ),
+      member_id: maybeString,
+    }),
+  ),
+  events: about("The latest first.", array(object({ at_ms: integer, generation: integer, what: string }))),
+  findings: about("Causes of lag.", array(object({ cause: string, text: string, topic: maybeString }))),
+  unavailable,
+});
+
+const position = { topic: string, partition: integer, offset: integer };
+const plannedOffset = object({ ...position, committed_offset: maybeInteger, lag: integer, clamped: boolean });
+
+const follower = object({
+  node: about("The leader.", integer),
+  topic: string,
+  partition: integer,
+  follower: integer,
+  fenced: boolean,
+  records_behind: about("Null until the follower has fetched from this leader.", maybeInteger),
+  caught_up_ms_ago: maybeInteger,
+  syncing_backlog: boolean,
+  throttled: boolean,
+});
+
+const transaction = object({
+  topic: string,
+  partition: integer,
+  start_offset: integer,
+  holds_last_stable_offset: boolean,
+  transactional_id: maybeString,
+  producer_id: integer,
+  producer_epoch: integer,
+  started_ms: maybeInteger,
+  hanging: about("Why no coordinator will end it.", maybeString),
+});
+
+const denial = object({
+  node: integer,
+  at_ms: integer,
+  count: integer,
+  principal: string,
+  address: string,
+  request: string,
+  operation: string,
+  resource_type: string,
+  resource: string,
+  rule: about("Null without Describe on the cluster.", maybeString),
+});
+
+const client = object({
+  node: integer,
+  principal: string,
+  client_id: string,
+  address: string,
+  listener: string,
+  software: maybeString,
+  connections: integer,
+  connected_ms_ago: integer,
+  last_request_ms_ago: integer,
+  apis: array(object({ api: string, version: integer, requests: integer, bytes: integer })),
+});
+
+const acl = object({
+  principal: string,
+  host: string,
+  permission: choice("ALLOW", "DENY"),
+  operation: string,
+  resource_type: string,
+  pattern_type: choice("LITERAL", "PREFIXED"),
+  resource: string,
+});
+
+const entity = about("By type (user, client-id, ip); null is the type's default.", map(maybeString));
+
+export interface Route {
+  summary: string;
+  response: Schema;
+  body?: Schema;
+  /** `name` is required, `topic` is a filter. */
+  query?: "name" | "topic";
+  /** Whether it is refused while the console is read-only. */
+  change?: true;
+}
+
+export const routes = {
+  "POST /session": { summary: "Log in with Basic credentials or a Bearer token", response: object({ token: string }) },
+  "DELETE /session": { summary: "Log out", response: nothing },
+  "GET /session": { summary: "The user and its rights", response: session },
+  "GET /cluster": { summary: "Health, nodes, quorum and moves", response: cluster },
+  "GET /traffic": {
+    summary: "Each node's counters since its start",
+    response: object({ nodes: array(counters), unavailable }),
+  },
+  "GET /topics": { summary: "List topics", response: partial(listedTopic) },
+  "POST /topics": {
+    summary: "Create a topic",
+    change: true,
+    body: object({ name: string }, { partitions: integer, replication_factor: integer, configs: map(string) }),
+    response: nothing,
+  },
+  "GET /topics/{topic}": { summary: "A topic's partitions", response: topic },
+  "PATCH /topics/{topic}": {
+    summary: "Either add partitions or change configs; null resets a config",
+    change: true,
+    body: object({}, { partitions: integer, configs: map(maybeString) }),
+    response: nothing,
+  },
+  "DELETE /topics/{topic}": { summary: "Delete a topic", change: true, response: nothing },
+  "GET /topics/{topic}/configs": {
+    summary: "A topic's configuration, its own values first",
+    response: items(object({ name: string, value: maybeString, source: string, read_only: boolean })),
+  },
+  "POST /topics/{topic}/scan": { summary: "Read or search records", body: scanRequest, response: scan },
+  "POST /topics/{topic}/records": {
+    summary: "Produce a record with acks=all",
+    change: true,
+    body: object(
+      {},
+      {
+        partition: integer,
+        key: newBytes,
+        value: newBytes,
+        headers: array(object({ key: newBytes }, { value: newBytes })),
+      },
+    ),
+    response: object({ partition: integer, offset: maybeInteger }),
+  },
+  "GET /groups": { summary: "List groups with their lag", query: "topic", response: partial(listedGroup) },
+  "GET /group": { summary: "A group's members, lag, events and causes of lag", query: "name", response: group },
+  "DELETE /group": { summary: "Delete a group without members", query: "name", change: true, response: nothing },
+  "POST /group/reset-preview": {
+    summary: "Compute new offsets for a group, without committing them",
+    query: "name",
+    body: object(
+      { to: choice("earliest", "latest", "time", "offset", "shift") },
+      {
+        value: about("The time in milliseconds, the offset, or the shift.", integer),
+        topic: string,
+        partition: integer,
+      },
+    ),
+    response: items(plannedOffset),
+  },
+  "PUT /group/offsets": {
+    summary: "Commit offsets for a group without members",
+    query: "name",
+    change: true,
+    body: items(object(position)),
+    response: nothing,
+  },
+  "GET /replicas": { summary: "Followers that are out of sync, as their leaders see them", response: report(follower) },
+  "GET /transactions": {
+    summary: "Open transactions by partition",
+    query: "topic",
+    response: object({
+      items: array(transaction),
+      left_out: integer,
+      unchecked_partitions: integer,
+      unchecked_reason: maybeString,
+    }),
+  },
+  "GET /denials": {
+    summary: "The latest denials; without Describe on the cluster, the user's own",
+    response: report(denial),
+  },
+  "GET /clients": { summary: "Connected clients and their requests", response: report(client) },
+  "GET /users": { summary: "List SCRAM users", response: items(object({ name: string, mechanisms: array(string) })) },
+  "PUT /users": {
+    summary: "Create a user or set its password",
+    query: "name",
+    change: true,
+    body: object({ password: string }),
+    response: nothing,
+  },
+  "DELETE /users": { summary: "Delete a user", query: "name", change: true, response: nothing },
+  "GET /acls": { summary: "List ACLs", response: items(acl) },
+  "POST /acls": { summary: "Create ACLs", change: true, body: items(acl), response: nothing },
+  "DELETE /acls": { summary: "Delete exactly these ACLs", change: true, body: items(acl), response: nothing },
+  "GET /quotas": { summary: "List client quotas", response: items(object({ entity, limits: map(number) })) },
+  "PUT /quotas": {
+    summary: "Set limits; null removes one",
+    change: true,
+    body: object({ entity, limits: map(nullable(number)) }),
+    response: nothing,
+  },
+} satisfies Record<string, Route>;
+
+export type RouteName = keyof typeof routes;
+export type Response<R extends RouteName> = Type<(typeof routes)[R]["response"]>;
+export type Body<R extends RouteName> = (typeof routes)[R] extends { body: infer B } ? Type<B> : never;
+export type Item<R extends RouteName> = Response<R> extends { items: (infer I)[] } ? I : never;
+
+/** The OpenAPI 3.1 document. */
+export function document(): object {
+  const json = (schema: Schema) => ({ "application/json": { schema } });
+  const paths: Record<string, Record<string, object>> = {};
+  for (const [name, route] of Object.entries<Route>(routes)) {
+    const [method = "", path = ""] = name.split(" ");
+    const parameters = [
+      path.includes("{topic}") && { name: "topic", in: "path", required: true, schema: string },
+      route.query && { name: route.query, in: "query", required: route.query === "name", schema: string },
+    ];
+    paths[path] = {
+      ...paths[path],
+      [method.toLowerCase()]: {
+        summary: route.summary,
+        "x-change": route.change,
+        parameters: parameters.filter(Boolean),
+        requestBody: route.body && { required: true, content: json(route.body) },
+        responses: {
+          200: { description: "Success", content: json(route.response) },
+          default: { $ref: "#/components/responses/error" },
+        },
+      },
+    };
+  }
+  const error = object({
+    error: about("The name of a Kafka error code, or one of the console's own.", string),
+    message: string,
+  });
+  return {
+    openapi: "3.1.0",
+    info: {
+      title: "Chronik console API",
+      version: "1",
+      description: "Later releases add routes and keys, and remove none.",
+    },
+    servers: [{ url: "/api/v1" }],
+    security: [{}, { basic: [] }, { bearer: [] }, { session: [] }],
+    paths,
+    components: {
+      responses: { error: { description: "Failure", content: json(error) } },
+      securitySchemes: {
+        basic: { type: "http", scheme: "basic" },
+        bearer: { type: "http", scheme: "bearer" },
+        session: {
+          type: "apiKey",
+          in: "header",
+          name: "Authorization",
+          description: "`Session TOKEN`, from POST /session.",
+        },
+      },
+    },
+  };
+}

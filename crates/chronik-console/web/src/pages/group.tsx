@@ -1,0 +1,241 @@
+// One group: why it lags, its partitions, its members, and why it rebalanced.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { call, useQuery } from "../api";
+import { compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
+import type { Response } from "../openapi";
+import { href, topicHref } from "../route";
+import { Empty, Header, Loaded, Meter, Notice, Section, Stat } from "../ui/basics";
+import { Chart, POINTS_MAX, type Point } from "../ui/chart";
+import { Action } from "../ui/dialog";
+import { type Column, Table } from "../ui/table";
+import { ResetOffsets } from "./group/reset";
+import { GroupState } from "./groups";
+import { PARTITION } from "./overview";
+
+export type Group = Response<"GET /group">;
+
+/** Consumers commit every five seconds by default, so rates are taken over a longer time. */
+const RATE_SPAN_MS = 20_000;
+
+interface Sample {
+  time: number;
+  lag: number;
+  /** The sums of the offsets; they can be compared only between samples of the same `partitions`. */
+  produced: number;
+  consumed: number;
+  partitions: number;
+  rates?: { produced: number; consumed: number; spanMs: number };
+}
+
+function sampled(samples: Sample[], group: Group): Sample[] {
+  const known = group.partitions.filter((row) => row.lag !== null);
+  const now: Sample = {
+    time: Date.now(),
+    lag: sum(known, (row) => row.lag),
+    produced: sum(known, (row) => row.high_watermark),
+    consumed: sum(known, (row) => row.committed_offset),
+    partitions: known.length,
+  };
+  const before = samples.find(
+    (sample) => sample.partitions === now.partitions && now.time - sample.time <= RATE_SPAN_MS,
+  );
+  if (before && before.time < now.time) {
+    const spanMs = now.time - before.time;
+    const rate = (name: "produced" | "consumed"): number => (Math.max(0, now[name] - before[name]) * 1000) / spanMs;
+    now.rates = { produced: rate("produced"), consumed: rate("consumed"), spanMs };
+  }
+  return [...samples.slice(1 - POINTS_MAX), now];
+}
+
+export function GroupPage({ name }: { name: string }): JSX.Element {
+  const query = useQuery("GET /group", 2000, { name });
+  const group = query.data;
+  const [samples, setSamples] = useState<Sample[]>([]);
+  useEffect(() => {
+    if (group) setSamples((samples) => sampled(samples, group));
+  }, [group]);
+  const refusal = !!group?.members.length && "The group has members: stop its consumers first";
+  const remove = async (): Promise<string> => {
+    await call("DELETE /group", { name });
+    location.hash = href(["groups"]);
+    return `Deleted group ${name}`;
+  };
+  const about =
+    group &&
+    [group.protocol_type, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
+  return (
+    <>
+      <Header
+        title={name}
+        parent={["Groups", "groups"]}
+        about={
+          group && (
+            <>
+              <GroupState state={group.state} /> {about}
+            </>
+          )
+        }
+      >
+        {group && (
+          <>
+            <Action
+              label="Delete group"
+              title="Delete this group?"
+              kind="danger"
+              confirm={name}
+              refusal={refusal}
+              submit={remove}
+            >
+              <p>Its committed offsets are deleted. Its consumers will start where their auto.offset.reset says.</p>
+            </Action>
+            <ResetOffsets group={group} refusal={refusal} onReset={query.reload} />
+          </>
+        )}
+      </Header>
+      <Loaded query={query}>
+        {(group) => (
+          <>
+            <Causes group={group} sample={samples.at(-1)} />
+            <Figures group={group} samples={samples} />
+            <Section title="Partitions">
+              <Table
+                rows={group.partitions}
+                columns={partitionColumns(group)}
+                empty={<Empty title="No offsets and no assignments" />}
+              />
+            </Section>
+            {group.members.length > 0 && (
+              <Section title="Members">
+                <Table id="members" rows={group.members} columns={memberColumns(group)} empty={null} />
+              </Section>
+            )}
+            <Section title="Rebalances and events" note="as the current coordinator has seen them">
+              <Table
+                rows={group.events}
+                columns={EVENTS}
+                empty={<Empty title="No events since the coordinator loaded this group" />}
+              />
+            </Section>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function Causes({ group, sample }: { group: Group; sample?: Sample }): JSX.Element {
+  const links: Record<string, [string, string]> = {
+    open_transaction: ["transactions", "Which transaction?"],
+    offline: ["replicas", "See the replicas"],
+  };
+  const rates = sample?.rates && sample.rates.spanMs >= RATE_SPAN_MS * 0.6 && sample.lag > 0 ? sample.rates : undefined;
+  // A group that keeps up still lags by the records since its last commit.
+  const isBehind = rates && (sample?.lag ?? 0) > rates.produced * 10;
+  const isSlow = isBehind && group.findings.length === 0 && rates.consumed <= rates.produced * 0.9;
+  return (
+    <>
+      {group.findings.map(({ cause, text, topic }) => (
+        <Notice key={cause} tone="warn">
+          {text} {links[cause] && <a href={href(["why", links[cause][0]], { q: topic ?? "" })}>{links[cause][1]}</a>}
+        </Notice>
+      ))}
+      {isSlow && (
+        <Notice tone="warn">
+          {rates.consumed === 0
+            ? `The members are connected, but have committed nothing for ${duration(rates.spanMs)}.`
+            : `The group consumes ${compact(rates.consumed)} records a second, and ${compact(rates.produced)} are produced.`}{" "}
+          The consumers may be slow, <a href={href(["why", "denials"])}>denied</a> or limited by a{" "}
+          <a href={href(["security", "quotas"])}>quota</a>.
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function Figures({ group, samples }: { group: Group; samples: Sample[] }): JSX.Element {
+  const times = group.partitions.flatMap((row) => (row.lag ? (row.lag_ms ?? []) : []));
+  const lag = sum(group.partitions, (row) => row.lag);
+  const rates = samples.flatMap(({ time, rates }): Point[] => (rates ? [[time, rates.consumed, rates.produced]] : []));
+  return (
+    <>
+      <div class="card stats">
+        <Stat label="Lag" value={count(lag)} note="records" />
+        <Stat
+          label="Lag in time"
+          value={lag === 0 ? "0 s" : times.length > 0 ? duration(Math.max(...times)) : MISSING}
+          note="age of the oldest unread record"
+        />
+        <Stat
+          label="Members"
+          value={count(group.members.length)}
+          note={`for ${counted(group.partitions.length, "partition")}`}
+        />
+      </div>
+      <div class="grid">
+        <Chart title="Lag" series={["records"]} points={samples.map(({ time, lag }) => [time, lag])} format={compact} />
+        <Chart title="Records per second" series={["consumed", "produced"]} points={rates} format={compact} />
+      </div>
+    </>
+  );
+}
+
+function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
+  const highest = group.partitions.reduce((highest, row) => Math.max(highest, row.lag ?? 0), 100);
+  const clients = new Map(group.members.map((member) => [member.id, member.client_id || member.id]));
+  return [
+    PARTITION,
+    { label: "Member", kind: "wide", value: (row) => clients.get(row.member_id ?? "") ?? null },
+    {
+      label: "Committed",
+      kind: "number",
+      value: (row) => row.committed_offset,
+      cell: ({ topic, partition, committed_offset: offset }) =>
+        offset === null ? (
+          MISSING
+        ) : (
+          <a
+            href={topicHref(topic, "records", { from: "offset", partition, offset })}
+            title="The next record to be read"
+          >
+            {count(offset)}
+          </a>
+        ),
+    },
+    { label: "High watermark", kind: "number", value: (row) => row.high_watermark },
+    {
+      label: "Lag",
+      kind: "number",
+      value: (row) => row.lag,
+      cell: (row) => (
+        <Meter share={(row.lag ?? 0) / highest} tone="warn">
+          {count(row.lag)}
+        </Meter>
+      ),
+    },
+    { label: "Lag in time", kind: "number", value: (row) => row.lag_ms, cell: (row) => duration(row.lag_ms) },
+  ];
+}
+
+function memberColumns(group: Group): Column<Group["members"][number]>[] {
+  const owned = (id: string): Group["partitions"] => group.partitions.filter((row) => row.member_id === id);
+  return [
+    {
+      label: "Client",
+      kind: "wide",
+      value: (member) => member.client_id,
+      cell: (member) => <a href={href(["why", "clients"], { q: member.client_id })}>{member.client_id}</a>,
+    },
+    { label: "Member id", kind: "wide", cell: (member) => <code>{member.instance_id ?? member.id}</code> },
+    { label: "Host", value: (member) => member.host.replace(/^\//, "") },
+    { label: "Partitions", kind: "number", value: (member) => owned(member.id).length },
+    { label: "Lag", kind: "number", value: (member) => sum(owned(member.id), (row) => row.lag) },
+  ];
+}
+
+const EVENTS: Column<Group["events"][number]>[] = [
+  { label: "Time", cell: (event) => dateTime(event.at_ms).slice(0, 19) },
+  { label: "Generation", kind: "number", cell: (event) => event.generation },
+  { label: "Event", kind: "wide", cell: (event) => event.what },
+];

@@ -1,0 +1,111 @@
+// Resetting a group's offsets: first a preview, then exactly the previewed offsets.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { call } from "../../api";
+import { count } from "../../format";
+import type { Body, Item } from "../../openapi";
+import { Action, Field, type Fields, Options } from "../../ui/dialog";
+import { type Column, Table } from "../../ui/table";
+import type { Group } from "../group";
+
+type Planned = Item<"POST /group/reset-preview">;
+type Target = Body<"POST /group/reset-preview">["to"];
+
+const TARGETS: Record<Target, string> = {
+  earliest: "Earliest",
+  latest: "Latest",
+  time: "A time",
+  offset: "An offset",
+  shift: "Shift by",
+};
+
+const COLUMNS: Column<Planned>[] = [
+  { label: "Partition", kind: "wide", cell: (row) => `${row.topic}-${row.partition}` },
+  { label: "Now", kind: "number", cell: (row) => count(row.committed_offset) },
+  {
+    label: "New offset",
+    kind: "number",
+    cell: (row) => (
+      <>
+        {row.clamped && <span class="muted">nearest: </span>}
+        <strong>{count(row.offset)}</strong>
+      </>
+    ),
+  },
+  { label: "New lag", kind: "number", cell: (row) => count(row.lag) },
+];
+
+export function ResetOffsets({
+  group,
+  refusal,
+  onReset,
+}: {
+  group: Group;
+  refusal: string | false;
+  onReset: () => void;
+}): JSX.Element {
+  const [to, setTo] = useState<Target>("earliest");
+  const [plan, setPlan] = useState<Planned[]>();
+  const { name } = group;
+  const submit = async (fields: Fields): Promise<string | undefined> => {
+    if (plan) {
+      await call("PUT /group/offsets", {
+        name,
+        body: { items: plan.map(({ topic, partition, offset }) => ({ topic, partition, offset })) },
+      });
+      onReset();
+      return `Reset the offsets of ${name}`;
+    }
+    const value = to === "time" ? Date.parse(fields.text("value")) : fields.number("value");
+    const body = { to, value, topic: fields.text("topic") || undefined, partition: fields.number("partition") };
+    setPlan((await call("POST /group/reset-preview", { name, body })).items);
+    return undefined;
+  };
+  const topics = [...new Set(group.partitions.map((row) => row.topic))];
+  return (
+    <Action
+      label="Reset offsets"
+      title="Reset offsets"
+      verb={plan ? "Reset offsets" : "Preview"}
+      refusal={refusal}
+      confirm={plan && name}
+      submit={submit}
+      onClose={() => setPlan(undefined)}
+    >
+      <div class="fields" onInput={() => setPlan(undefined)}>
+        <div class="row">
+          <Field label="Topic">
+            <select name="topic">
+              <option value="">All of the group's topics</option>
+              {topics.map((topic) => (
+                <option key={topic}>{topic}</option>
+              ))}
+            </select>
+          </Field>
+          <Field label="Partition">
+            <input name="partition" type="number" min={0} placeholder="All" />
+          </Field>
+        </div>
+        <div class="row">
+          <Field label="Reset to">
+            <select value={to} onInput={(event) => setTo(event.currentTarget.value as Target)}>
+              <Options of={TARGETS} />
+            </select>
+          </Field>
+          {to === "time" && (
+            <Field label="Local time">
+              <input name="value" type="datetime-local" step={1} required />
+            </Field>
+          )}
+          {(to === "offset" || to === "shift") && (
+            <Field label={to === "offset" ? "Offset" : "Records, negative to go back"}>
+              <input name="value" type="number" required />
+            </Field>
+          )}
+        </div>
+      </div>
+      {plan && <Table rows={plan} columns={COLUMNS} empty={null} />}
+    </Action>
+  );
+}

@@ -1,0 +1,79 @@
+// The list of consumer groups.
+
+import type { JSX } from "preact";
+import { type Query, useQuery } from "../api";
+import { count, counted } from "../format";
+import type { Item, Response } from "../openapi";
+import { groupHref } from "../route";
+import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
+import { type Column, Table } from "../ui/table";
+
+type Group = Item<"GET /groups">;
+
+export function GroupState({ state }: { state: string }): JSX.Element {
+  return <Badge tone={state === "Stable" ? "good" : state.endsWith("Rebalance") ? "warn" : "plain"}>{state}</Badge>;
+}
+
+const COLUMNS: Column<Group>[] = [
+  {
+    label: "Name",
+    kind: "wide",
+    value: (group) => group.name,
+    cell: (group) => <a href={groupHref(group.name)}>{group.name || <i>empty name</i>}</a>,
+  },
+  {
+    label: "Topics",
+    kind: "wide",
+    cell: ({ topics }) => (
+      <span class="muted">
+        {topics.slice(0, 3).join(", ") + (topics.length > 3 ? ` and ${count(topics.length - 3)} more` : "")}
+      </span>
+    ),
+  },
+  { label: "State", value: (group) => group.state, cell: (group) => <GroupState state={group.state} /> },
+  { label: "Members", kind: "number", value: (group) => group.members },
+  { label: "Coordinator", kind: "number", value: (group) => group.coordinator },
+  {
+    label: "Lag",
+    kind: "number",
+    value: (group) => group.lag,
+    cell: ({ lag }) => (lag ? <strong>{count(lag)}</strong> : <span class="muted">{count(lag)}</span>),
+  },
+];
+
+export function GroupTable({ query }: { query: Query<Response<"GET /groups">> }): JSX.Element {
+  const empty = (
+    <Empty title="No consumer groups">A group appears when a consumer joins it or commits an offset.</Empty>
+  );
+  return (
+    <Loaded query={query}>
+      {({ items }) => (
+        <Table
+          rows={items}
+          columns={COLUMNS}
+          text={(group) => `${group.name} ${group.state} ${group.topics.join(" ")}`}
+          empty={empty}
+        />
+      )}
+    </Loaded>
+  );
+}
+
+export function GroupsPage(): JSX.Element {
+  const query = useQuery("GET /groups", 5000);
+  const groups = query.data?.items;
+  return (
+    <>
+      <Header
+        title="Groups"
+        about={
+          groups
+            ? `${counted(groups.length, "group")}, ${count(groups.filter((group) => group.lag).length)} with lag`
+            : "Loading"
+        }
+      />
+      <Filter label="Filter by group, state or topic" />
+      <GroupTable query={query} />
+    </>
+  );
+}

@@ -1,0 +1,317 @@
+// Causes that only the nodes know.
+
+import type { JSX } from "preact";
+import { useQuery } from "../api";
+import { ago, count, counted, duration, MISSING, size, sum, word } from "../format";
+import type { Item } from "../openapi";
+import { groupHref, href, topicHref } from "../route";
+import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs } from "../ui/basics";
+import { type Column, Table } from "../ui/table";
+import { GroupState } from "./groups";
+import { PARTITION } from "./overview";
+
+const TABS = {
+  replicas: "Replicas",
+  rebalances: "Rebalances",
+  transactions: "Transactions",
+  denials: "Denied requests",
+  clients: "Clients",
+};
+const PAGES: Record<string, [string, () => JSX.Element]> = {
+  replicas: ["Why a replica is out of sync, as its leader sees it", Replicas],
+  rebalances: ["Why a group rebalanced", Rebalances],
+  transactions: ["Which transaction holds a partition back for read_committed consumers", Transactions],
+  denials: ["Why a request was denied", Denials],
+  clients: ["Which clients are connected, and what they have sent", Clients],
+};
+
+export function WhyPage({ tab }: { tab: string }): JSX.Element {
+  const [about, Page] = (Object.hasOwn(PAGES, tab) && PAGES[tab]) || [
+    "",
+    () => <Empty title="This page does not exist" />,
+  ];
+  return (
+    <>
+      <Header title="Why" about={about} />
+      <Tabs base={["why"]} tabs={TABS} current={tab} />
+      <Filter label="Filter" />
+      <Page />
+    </>
+  );
+}
+
+function reason(row: Item<"GET /replicas">): string {
+  if (row.fenced) return `Node ${row.follower} is fenced: it has stopped, or cannot reach the controller.`;
+  if (row.records_behind === null)
+    return "It has not fetched from this leader. Check its disk, its log, and the network between the two nodes.";
+  if (row.syncing_backlog) return "It is syncing the records that it has replicated.";
+  if (row.records_behind === 0) return "It has caught up, and waits to be added to the ISR.";
+  return row.throttled
+    ? "It is catching up, limited by a replication throttle."
+    : "It is behind the leader. If the gap does not shrink, check its disk and the network.";
+}
+
+function Replicas(): JSX.Element {
+  const columns: Column<Item<"GET /replicas">>[] = [
+    PARTITION,
+    { label: "Follower", value: (row) => row.follower },
+    { label: "Leader", value: (row) => row.node },
+    { label: "Records behind", kind: "number", value: (row) => row.records_behind },
+    {
+      label: "Last caught up",
+      kind: "number",
+      value: (row) => row.caught_up_ms_ago,
+      cell: (row) => ago(row.caught_up_ms_ago),
+    },
+    { label: "Reason", kind: "wide", value: reason },
+  ];
+  const empty = (
+    <Empty title="No leader has a follower that is out of sync">
+      Partitions without a leader are on the <a href={href(["overview"])}>overview</a>.
+    </Empty>
+  );
+  return (
+    <Loaded query={useQuery("GET /replicas", 3000)}>
+      {({ items }) => (
+        <Table rows={items} columns={columns} text={(row) => `${row.topic}-${row.partition}`} empty={empty} />
+      )}
+    </Loaded>
+  );
+}
+
+function Rebalances(): JSX.Element {
+  const columns: Column<Item<"GET /groups">>[] = [
+    { label: "Time", cell: (row) => ago(row.last_rebalance && Date.now() - row.last_rebalance.at_ms) },
+    {
+      label: "Group",
+      kind: "wide",
+      value: (row) => row.name,
+      cell: (row) => <a href={groupHref(row.name)}>{row.name}</a>,
+    },
+    { label: "State", value: (row) => row.state, cell: (row) => <GroupState state={row.state} /> },
+    { label: "Latest rebalance", kind: "wide", cell: (row) => row.last_rebalance?.what },
+  ];
+  const empty = (
+    <Empty title="No recent rebalances">A coordinator remembers the rebalances since it took over a group.</Empty>
+  );
+  return (
+    <Loaded query={useQuery("GET /groups", 5000)}>
+      {({ items }) => {
+        const rows = items
+          .filter((row) => row.last_rebalance)
+          .sort((a, b) => (b.last_rebalance?.at_ms ?? 0) - (a.last_rebalance?.at_ms ?? 0));
+        return (
+          <Table
+            rows={rows}
+            columns={columns}
+            text={(row) => `${row.name} ${row.last_rebalance?.what}`}
+            empty={empty}
+          />
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function Transactions(): JSX.Element {
+  const columns: Column<Item<"GET /transactions">>[] = [
+    PARTITION,
+    { label: "Transactional id", kind: "wide", value: (row) => row.transactional_id },
+    { label: "Producer", cell: (row) => `${row.producer_id}, epoch ${row.producer_epoch}` },
+    {
+      label: "First offset",
+      kind: "number",
+      value: (row) => row.start_offset,
+      cell: ({ topic, partition, start_offset: offset }) => (
+        <a href={topicHref(topic, "records", { from: "offset", partition, offset })}>{count(offset)}</a>
+      ),
+    },
+    {
+      label: "Open for",
+      kind: "number",
+      value: (row) => row.started_ms && -row.started_ms,
+      cell: (row) => duration(row.started_ms && Math.max(0, Date.now() - row.started_ms)),
+    },
+    {
+      label: "Effect",
+      kind: "wide",
+      cell: (row) => (
+        <>
+          {row.holds_last_stable_offset ? (
+            <Badge tone="warn">holds the partition</Badge>
+          ) : (
+            <span class="muted">behind an earlier one</span>
+          )}
+          {row.hanging && (
+            <>
+              {" "}
+              <Badge tone="bad">hanging</Badge> <Message text={`${row.hanging}; end it with \`chronik txn abort\``} />
+            </>
+          )}
+        </>
+      ),
+    },
+  ];
+  return (
+    <Loaded query={useQuery("GET /transactions", 5000)}>
+      {(found) => (
+        <>
+          {found.unchecked_reason && (
+            <Notice tone="warn">
+              {counted(found.unchecked_partitions, "partition")} could not be checked.{" "}
+              <Message text={found.unchecked_reason} />
+            </Notice>
+          )}
+          <Table
+            rows={found.items}
+            columns={columns}
+            text={(row) => `${row.topic}-${row.partition} ${row.transactional_id}`}
+            empty={<Empty title="No open transactions" />}
+          />
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Denials(): JSX.Element {
+  const columns: Column<Item<"GET /denials">>[] = [
+    { label: "Latest", value: (row) => -row.at_ms, cell: (row) => ago(Date.now() - row.at_ms) },
+    {
+      label: "Principal",
+      kind: "wide",
+      value: (row) => row.principal,
+      cell: (row) => (
+        <>
+          {row.principal}
+          <small>from {row.address}</small>
+        </>
+      ),
+    },
+    {
+      label: "Request",
+      value: (row) => row.request,
+      cell: (row) => (
+        <>
+          {row.request}
+          <small>on node {row.node}</small>
+        </>
+      ),
+    },
+    {
+      label: "Needs",
+      kind: "wide",
+      cell: (row) => (
+        <>
+          {word(row.operation)} on {word(row.resource_type).toLowerCase()} <code>{row.resource}</code>
+        </>
+      ),
+    },
+    {
+      label: "Reason",
+      kind: "wide",
+      cell: (row) =>
+        row.rule ? <a href={href(["security", "acls"], { q: row.principal })}>{row.rule}</a> : "Ask an administrator",
+    },
+    { label: "Count", kind: "number", value: (row) => row.count },
+  ];
+  const empty = (
+    <Empty title="No denied requests">
+      Each node keeps its latest 200 denials. Without Describe on the cluster, you see only your own.
+    </Empty>
+  );
+  return (
+    <Loaded query={useQuery("GET /denials", 3000)}>
+      {({ items }) => (
+        <Table
+          rows={items.toSorted((a, b) => b.at_ms - a.at_ms)}
+          columns={columns}
+          text={(row) => Object.values(row).join(" ")}
+          empty={empty}
+        />
+      )}
+    </Loaded>
+  );
+}
+
+type Client = Item<"GET /clients">;
+
+function Requests({ client }: { client: Client }): JSX.Element {
+  const apis = client.apis.toSorted((a, b) => b.requests - a.requests);
+  const line = (api: Client["apis"][number]): string =>
+    `${api.api} v${api.version}: ${counted(api.requests, "request")}, ${size(api.bytes)}`;
+  return (
+    <details>
+      <summary>
+        {apis
+          .slice(0, 2)
+          .map((api) => api.api)
+          .join(", ") || MISSING}
+      </summary>
+      {apis.map((api) => (
+        <small key={api.api}>{line(api)}</small>
+      ))}
+    </details>
+  );
+}
+
+function Clients(): JSX.Element {
+  const bytes = (client: Client): number => sum(client.apis, (api) => api.bytes);
+  const columns: Column<Client>[] = [
+    {
+      label: "Client",
+      kind: "wide",
+      value: (row) => row.client_id,
+      cell: (row) => (
+        <>
+          {row.client_id || MISSING}
+          <small>{row.software}</small>
+        </>
+      ),
+    },
+    {
+      label: "Principal",
+      kind: "wide",
+      value: (row) => row.principal,
+      cell: (row) => (
+        <>
+          {row.principal}
+          <small>from {row.address}</small>
+        </>
+      ),
+    },
+    {
+      label: "Node",
+      value: (row) => row.node,
+      cell: (row) => (
+        <>
+          {row.node}
+          <small>{row.listener}</small>
+        </>
+      ),
+    },
+    { label: "Sends", kind: "wide", cell: (row) => <Requests client={row} /> },
+    { label: "Connections", kind: "number", value: (row) => row.connections },
+    { label: "Requests", kind: "number", value: (row) => sum(row.apis, (api) => api.requests) },
+    { label: "Sent", kind: "number", value: bytes, cell: (row) => size(bytes(row)) },
+    {
+      label: "Latest",
+      kind: "number",
+      value: (row) => -row.last_request_ms_ago,
+      cell: (row) => ago(row.last_request_ms_ago),
+    },
+  ];
+  const text = (row: Client): string =>
+    [row.client_id, row.principal, row.address, row.software, ...row.apis.map((api) => api.api)].join(" ");
+  return (
+    <Loaded query={useQuery("GET /clients", 3000)}>
+      {({ items }) => {
+        const rows = items.toSorted(
+          (a, b) =>
+            Number(!a.client_id) - Number(!b.client_id) || a.client_id.localeCompare(b.client_id) || a.node - b.node,
+        );
+        return <Table rows={rows} columns={columns} text={text} empty={<Empty title="No clients are connected" />} />;
+      }}
+    </Loaded>
+  );
+}

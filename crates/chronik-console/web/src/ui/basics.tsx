@@ -1,0 +1,235 @@
+// The small parts that pages are made of.
+
+import type { ComponentChildren, JSX } from "preact";
+import { useEffect } from "preact/hooks";
+import type { ApiError, Query } from "../api";
+import { sentence } from "../format";
+import { href, useParameter } from "../route";
+
+export type Tone = "good" | "warn" | "bad" | "plain";
+export interface Children {
+  children?: ComponentChildren;
+}
+
+const ICONS = {
+  overview: "M3 12h4l3-8 4 16 3-8h4",
+  topics: "M4 6h16M4 12h16M4 18h10",
+  groups:
+    "M9 11a3.5 3.5 0 1 0 0-7 3.5 3.5 0 0 0 0 7ZM2.5 20a6.5 6.5 0 0 1 13 0M16 4.5a3.5 3.5 0 0 1 0 6M18 14.5a6.5 6.5 0 0 1 3.5 5.5",
+  why: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM9.5 9.5a2.5 2.5 0 1 1 3.5 2.3c-.7.3-1 .9-1 1.7M12 17v.01",
+  security: "M12 3 4.5 6v6c0 4.5 3 7.5 7.5 9 4.5-1.5 7.5-4.5 7.5-9V6Z",
+  search: "M11 18a7 7 0 1 0 0-14 7 7 0 0 0 0 14ZM20 20l-4-4",
+  chevron: "m9 6 6 6-6 6",
+  good: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM8 12l3 3 5-6",
+  warn: "M12 4 2.5 20h19ZM12 10v4M12 17v.01",
+  bad: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM12 8v5M12 16v.01",
+  plain: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM12 11v5M12 8v.01",
+};
+export type IconName = keyof typeof ICONS;
+
+export function Icon({ name }: { name: IconName }): JSX.Element {
+  return (
+    <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
+      <path d={ICONS[name]} />
+    </svg>
+  );
+}
+
+export function Badge({ tone = "plain", children }: { tone?: Tone } & Children): JSX.Element {
+  return <span class={`badge ${tone}`}>{children}</span>;
+}
+
+export function Notice({ tone, children }: { tone: Tone } & Children): JSX.Element {
+  return (
+    <div class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
+      <Icon name={tone} />
+      <div>{children}</div>
+    </div>
+  );
+}
+
+/** A message of the server, with its `commands` set off. */
+export function Message({ text }: { text: string }): JSX.Element {
+  const parts = sentence(text).split("`");
+  return <>{parts.map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}</>;
+}
+
+export function Header(
+  props: { title: string; parent?: [string, string]; about?: ComponentChildren } & Children,
+): JSX.Element {
+  useEffect(() => {
+    document.title = `${props.title} · Chronik`;
+  }, [props.title]);
+  return (
+    <header class="header">
+      <div>
+        {props.parent && (
+          <a class="parent" href={href([props.parent[1]])}>
+            {props.parent[0]}
+          </a>
+        )}
+        <h1>{props.title}</h1>
+        {props.about && <div class="about">{props.about}</div>}
+      </div>
+      <div class="actions">{props.children}</div>
+    </header>
+  );
+}
+
+export function Tabs({
+  base,
+  tabs,
+  current,
+}: {
+  base: string[];
+  tabs: Record<string, string>;
+  current: string;
+}): JSX.Element {
+  return (
+    <nav class="tabs" aria-label="Sections">
+      {Object.entries(tabs).map(([id, label]) => (
+        <a key={id} href={href([...base, id])} aria-current={id === current ? "page" : undefined}>
+          {label}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function Section({
+  title,
+  note,
+  children,
+}: { title: string; note?: ComponentChildren } & Children): JSX.Element {
+  return (
+    <section>
+      <h2>
+        {title} {note && <small>{note}</small>}
+      </h2>
+      {children}
+    </section>
+  );
+}
+
+export function Stat({ label, value, note }: { label: string; value: ComponentChildren; note?: string }): JSX.Element {
+  return (
+    <div class="stat">
+      <span>{label}</span>
+      <strong>{value}</strong>
+      {note && <small>{note}</small>}
+    </div>
+  );
+}
+
+export function Meter({ share, tone = "good", children }: { share: number; tone?: Tone } & Children): JSX.Element {
+  return (
+    <span class={`meter ${tone}`}>
+      <span aria-hidden="true">
+        <i style={{ width: `${Math.min(100, Math.max(0, share * 100 || 0))}%` }} />
+      </span>
+      {children}
+    </span>
+  );
+}
+
+export function Empty({ title, children }: { title: string } & Children): JSX.Element {
+  return (
+    <div class="empty">
+      <strong>{title}</strong>
+      {children && <p>{children}</p>}
+    </div>
+  );
+}
+
+export function Failure({ error, retry }: { error: ApiError; retry: () => void }): JSX.Element {
+  const titles: Record<number, string> = { 403: "Not allowed", 404: "Not found" };
+  return (
+    <div class="card empty" role="alert">
+      <strong>
+        {error.code === "SECURITY_DISABLED"
+          ? "Authorization is off"
+          : (titles[error.status] ?? "This could not be loaded")}
+      </strong>
+      <p>
+        <Message text={error.message} />{" "}
+        {error.code === "SECURITY_DISABLED" && "Set authorizer.class.name on every node to use ACLs."}
+        {error.code.endsWith("AUTHORIZATION_FAILED") && <a href={href(["why", "denials"])}>See the denied requests</a>}
+      </p>
+      <button type="button" onClick={retry}>
+        Try again
+      </button>
+    </div>
+  );
+}
+
+/** Shows a query's data, with what is missing from it or why there is none. */
+export function Loaded<T extends object>({
+  query,
+  children,
+}: {
+  query: Query<T>;
+  children: (data: T) => ComponentChildren;
+}): JSX.Element {
+  const { data, error } = query;
+  if (!data)
+    return error ? (
+      <Failure error={error} retry={query.reload} />
+    ) : (
+      <div class="card loading" role="status" aria-label="Loading" />
+    );
+  const { unavailable, left_out } = data as { unavailable?: { node: number; reason: string }[]; left_out?: number };
+  return (
+    <>
+      {error && (
+        <Notice tone="warn">
+          This page is not current. <Message text={error.message} />
+        </Notice>
+      )}
+      {unavailable?.map(({ node, reason }) => (
+        <Notice key={node} tone="warn">
+          The data of node {node} is missing. <Message text={reason} />
+        </Notice>
+      ))}
+      {!!left_out && <Notice tone="plain">The list is too long: {left_out} more are left out.</Notice>}
+      {children(data)}
+    </>
+  );
+}
+
+/** The filter of a list. Its text is the parameter `q`, and the key `/` moves to it. */
+export function Filter({ label, children }: { label: string } & Children): JSX.Element {
+  const [text, setText] = useParameter("q");
+  return (
+    <div class="toolbar">
+      <label class="search">
+        <Icon name="search" />
+        <input
+          type="search"
+          aria-label={label}
+          placeholder={label}
+          value={text}
+          onInput={(event) => setText(event.currentTarget.value)}
+        />
+        <kbd>/</kbd>
+      </label>
+      {children}
+    </div>
+  );
+}
+
+/** Node ids; those outside `inSync` are marked. */
+export function Nodes({ nodes, inSync = nodes }: { nodes: number[]; inSync?: number[] }): JSX.Element {
+  return (
+    <span class="nodes">
+      {nodes.map((node) => (
+        <span
+          key={node}
+          class={inSync.includes(node) ? "" : "bad"}
+          title={inSync.includes(node) ? undefined : "Not in sync"}
+        >
+          {node}
+        </span>
+      ))}
+    </span>
+  );
+}

@@ -1,0 +1,160 @@
+// Changes: a button, its dialog with a form, and the confirmation afterwards.
+
+import type { ComponentChildren, JSX } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { asError } from "../api";
+import { useSession } from "../session";
+import { type Children, Message, Notice } from "./basics";
+
+export const DONE = "chronik.done";
+
+/** The fields of a submitted form. */
+export class Fields {
+  constructor(private readonly data: FormData) {}
+
+  text(name: string): string {
+    return String(this.data.get(name) ?? "");
+  }
+
+  all(name: string): string[] {
+    return this.data.getAll(name).map(String);
+  }
+
+  number(name: string): number | undefined {
+    return this.text(name) === "" ? undefined : Number(this.text(name));
+  }
+
+  /** Lines of `name=value`. */
+  pairs(name: string): [string, string][] {
+    const lines = this.text(name).split(/\r?\n/);
+    return lines
+      .filter((line) => line.trim() !== "")
+      .map((line) => {
+        const at = line.indexOf("=");
+        if (at < 0) throw new Error(`"${line}" is not of the form name=value`);
+        return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+      });
+  }
+}
+
+interface Props extends Children {
+  label: string;
+  title: string;
+  /** The label of the submit button, if it differs. */
+  verb?: string;
+  kind?: "primary" | "danger" | "link";
+  /** Why the user cannot do this. */
+  refusal?: string | false;
+  /** The name that the user must type, for a destructive action. */
+  confirm?: string;
+  onClose?: () => void;
+  /** Returns the confirmation, or nothing if the dialog has a further step. */
+  submit: (fields: Fields) => Promise<string | undefined>;
+}
+
+export function Action(props: Props): JSX.Element {
+  // A refresh may give a table row other data, so a row's dialog keeps the props that it opened with.
+  const [opened, setOpened] = useState<Props>();
+  const { read_only_reason } = useSession();
+  const refusal = read_only_reason ? `The console is read-only: ${read_only_reason}` : props.refusal || undefined;
+  const close = (): void => {
+    setOpened(undefined);
+    props.onClose?.();
+  };
+  return (
+    <>
+      <button type="button" class={props.kind} disabled={!!refusal} title={refusal} onClick={() => setOpened(props)}>
+        {props.label}
+      </button>
+      {opened && <Dialog {...(props.kind === "link" ? opened : props)} onClose={close} />}
+    </>
+  );
+}
+
+function Dialog(props: Props): JSX.Element {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const [typed, setTyped] = useState("");
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<string>();
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  const submit = async (form: HTMLFormElement): Promise<void> => {
+    setBusy(true);
+    setError(undefined);
+    try {
+      const detail = await props.submit(new Fields(new FormData(form)));
+      if (detail !== undefined) {
+        dispatchEvent(new CustomEvent(DONE, { detail }));
+        dialog.current?.close();
+      }
+    } catch (thrown) {
+      setError(asError(thrown).message);
+    }
+    setBusy(false);
+  };
+  const isDestructive = props.confirm !== undefined;
+  return (
+    <dialog ref={dialog} onClose={props.onClose} aria-label={props.title}>
+      <form
+        autocomplete="off"
+        onSubmit={(event) => {
+          event.preventDefault();
+          submit(event.currentTarget);
+        }}
+      >
+        <h2>{props.title}</h2>
+        {props.children}
+        {isDestructive && (
+          <Field
+            label={
+              <>
+                Type <code>{props.confirm}</code> to confirm
+              </>
+            }
+          >
+            <input name="confirm" value={typed} onInput={(event) => setTyped(event.currentTarget.value)} />
+          </Field>
+        )}
+        {error && (
+          <Notice tone="bad">
+            <Message text={error} />
+          </Notice>
+        )}
+        <div class="actions">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            Cancel
+          </button>
+          <button
+            type="submit"
+            class={isDestructive ? "primary danger" : "primary"}
+            disabled={isBusy || (isDestructive && typed !== props.confirm)}
+          >
+            {props.verb ?? props.label}
+          </button>
+        </div>
+      </form>
+    </dialog>
+  );
+}
+
+export function Field({ label, hint, children }: { label: ComponentChildren; hint?: string } & Children): JSX.Element {
+  return (
+    // biome-ignore lint/a11y/noLabelWithoutControl: the control is among the children
+    <label class="field">
+      <span>{label}</span>
+      {children}
+      {hint && <small>{hint}</small>}
+    </label>
+  );
+}
+
+export function Options({ of }: { of: Record<string, string> }): JSX.Element {
+  return (
+    <>
+      {Object.entries(of).map(([value, label]) => (
+        <option key={value} value={value}>
+          {label}
+        </option>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,315 @@
+// The console's main flows in headless Chromium, against three real nodes. The tests run in order.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { after, afterEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { launch, SCREENSHOTS, Tab } from "./browser";
+import { Cluster, PASSWORD, until } from "./cluster";
+import { ORDERS, Shop } from "./shop";
+
+const MARKUP = `<img src=x id=injected onerror="document.title='x'">&amp;/..?#%'\``;
+
+const cluster = await Cluster.start();
+const shop = new Shop(cluster);
+await shop.open();
+const browser = await launch();
+const tab = await Tab.open(browser, cluster.url);
+const { page } = tab;
+
+afterEach(async () => {
+  assert.deepEqual([...new Set(tab.problems.splice(0))], []);
+  assert.equal(await page.locator("#injected").count(), 0);
+});
+
+after(async () => {
+  await browser.close();
+  await shop.close();
+  await cluster.stop();
+});
+
+test("a wrong password is refused, and the right one opens the shared link", async () => {
+  await tab.go("topics?q=orders&sort=-Records");
+  await tab.logIn("admin", "wrong");
+  await tab.sees("password or token is wrong");
+  await tab.shoot("login");
+  await tab.logIn("admin");
+  await tab.sees("orders.dead-letter");
+  assert.deepEqual(await page.locator("tbody a").allInnerTexts(), ["orders", "orders.dead-letter"]);
+});
+
+test("the keyboard reaches a section and its filter", async () => {
+  await page.keyboard.type("gg");
+  await tab.sees("analytics-daily");
+  await tab.shoot("groups");
+  await page.keyboard.type("/fulfil");
+  await page.getByText("analytics-daily").waitFor({ state: "detached" });
+  assert.match(page.url(), /#\/groups\?q=fulfil$/);
+});
+
+test("records are paged, searched and exported without a gap", async () => {
+  await tab.go("topics/orders/records");
+  await tab.sees(`50 records from 50 of ${ORDERS} offsets`);
+  assert.match(await page.locator(".record").first().innerText(), new RegExp(`"id":${48_000 + ORDERS - 1},`));
+  await page.locator(".record").nth(2).click();
+  await tab.sees("trace-id");
+  await tab.shoot("records");
+  await tab.click("Load older records");
+  await tab.sees(`100 records from 100 of ${ORDERS} offsets`);
+  assert.equal(new Set(await page.locator(".record").allInnerTexts()).size, 100);
+
+  await page.getByLabel("Search records").fill("trace-id=T7.");
+  await page.keyboard.press("Enter");
+  await tab.sees(`1 record from ${ORDERS} of ${ORDERS} offsets`);
+  await tab.sees(/^Complete$/);
+  await page.getByLabel("Search records").fill("refunded");
+  await page.keyboard.press("Enter");
+  await tab.click("Load older records");
+  await tab.sees(`${Math.ceil(ORDERS / 11)} records from ${ORDERS} of`);
+  await page.getByText("Which offsets?").click();
+  await tab.shoot("search");
+  const [download] = await Promise.all([page.waitForEvent("download"), tab.click("Export")]);
+  const lines = readFileSync(await download.path(), "utf8")
+    .trim()
+    .split("\n");
+  const ids = lines.map((line) => JSON.parse(JSON.parse(line).value.text).id - 48_000);
+  assert.deepEqual(
+    ids.sort((a, b) => a - b),
+    Array.from({ length: Math.ceil(ORDERS / 11) }, (_, index) => index * 11),
+  );
+
+  const { records } = await cluster.api("POST /topics/{topic}/scan", { limit: 3 }, "/topics/orders/scan");
+  await tab.go(`topics/orders/records?from=time&time=${records[2]?.timestamp_ms}`);
+  await tab.sees("3 records from 3 of 3 offsets");
+});
+
+test("a topic is created, written, tailed, configured, and deleted only by its name", async () => {
+  await tab.go("topics");
+  await tab.click("Create topic");
+  await tab.submit({ name: MARKUP });
+  await page.locator("dialog [role=alert]").waitFor();
+  await tab.shoot("create-topic");
+  await tab.submit({ name: "trial", partitions: "1", configs: "retention.ms=3600000" });
+  await tab.sees("No records here");
+  await tab.shoot("empty");
+  await tab.click("Live");
+  await tab.sees("Waiting for records");
+  await tab.click("Produce");
+  await tab.fill({ key: "k", value: `{"id":9007199254740993,"pad":"${"x".repeat(5000)}","last":true}` });
+  await tab.shoot("produce");
+  await tab.submit();
+  await page.locator(".record").click();
+  await tab.sees(/^9007199254740993$/);
+  await tab.sees(/^"last"$/);
+  await tab.click("Hex");
+  await tab.sees("00000000  7b 22 69 64");
+
+  const producer = await shop.producer("flood");
+  await producer.send({
+    topic: "trial",
+    messages: Array.from({ length: 5000 }, (_, index) => ({ value: `v${index}` })),
+  });
+  await tab.click("Resume");
+  await tab.sees(/^v4999$/);
+  await tab.sees("skipped 4,950 to keep up");
+  await tab.shoot("tail");
+
+  await tab.go("topics/trial/configuration");
+  await tab.sees("this topic");
+  assert.match(await page.locator("tbody tr").first().innerText(), /^retention.ms\s+3600000 1 h/);
+  await tab.click("Edit");
+  await tab.submit({ value: "7200000", confirm: "trial" });
+  await tab.sees(/^2 h$/);
+  await tab.shoot("configuration");
+  await tab.click("Delete topic");
+  await tab.fill({ confirm: "tria" });
+  assert.ok(await page.locator("dialog [type=submit]").isDisabled());
+  await tab.submit({ confirm: "trial" });
+  await tab.sees("Deleted topic trial");
+  await tab.go("topics/trial/records");
+  await tab.sees("Topic trial does not exist");
+});
+
+test("a lagging group leads to its cause, and its offsets are reset after a preview", async () => {
+  await tab.go("groups?sort=-Lag");
+  await page.getByRole("link", { name: "analytics-daily" }).click();
+  await tab.sees("The group has no members");
+  await tab.sees(/^\d+ min$/);
+  await tab.shoot("group-lagging");
+  await tab.click("Reset offsets");
+  await page.getByLabel("Reset to").selectOption("latest");
+  await tab.submit();
+  await tab.sees("New lag");
+  await tab.shoot("reset");
+  const lag = async () =>
+    (await cluster.api("GET /groups")).items.find((group) => group.name === "analytics-daily")?.lag;
+  assert.ok(((await lag()) ?? 0) > 0);
+  await tab.submit({ confirm: "analytics-daily" });
+  await tab.sees("Reset the offsets");
+  assert.equal(await lag(), 0);
+});
+
+test("a group that an open transaction holds back leads to that transaction", async () => {
+  await shop.consume("ledger", "ledger-1", "payments");
+  const transaction = await (await shop.producer("billing", "admin", `billing-${MARKUP}`)).transaction();
+  await transaction.send({ topic: "payments", messages: [{ partition: 0, value: "pending" }] });
+  await tab.go("groups/ledger");
+  await page.getByRole("link", { name: "Which transaction?" }).click();
+  await tab.sees(`billing-${MARKUP}`);
+  await tab.sees("holds the partition");
+  await tab.shoot("why-transactions");
+  await transaction.abort();
+  await tab.sees("No open transactions");
+  await tab.go("topics/payments/records?q=pending");
+  await tab.sees("1 record from");
+  await page.getByLabel("Committed only").check();
+  await tab.sees("No match in the scanned offsets");
+});
+
+test("markup in names and values stays text on every page", async () => {
+  await tab.go("security/users");
+  await tab.click("Create user");
+  await tab.submit({ name: MARKUP, password: PASSWORD });
+  await tab.sees(`Created user ${MARKUP}`);
+  await tab.shoot("users");
+  await tab.go("security/acls");
+  await tab.click("Add ACL");
+  await page.getByLabel("Read", { exact: true }).check();
+  await tab.fill({ principal: `User:${MARKUP}`, resource: MARKUP });
+  await tab.shoot("add-acl");
+  await tab.submit();
+  await tab.sees(`User:${MARKUP}`);
+  await tab.shoot("acls");
+  await tab.go("security/quotas");
+  await tab.click("Add quota");
+  await tab.submit({ "client-id": MARKUP, producer_byte_rate: "1048576" });
+  await tab.sees(`client-id ${MARKUP}`);
+  await tab.shoot("quotas");
+
+  const producer = await shop.producer(MARKUP);
+  await producer.send({
+    topic: "orders.dead-letter",
+    messages: [{ key: MARKUP, value: JSON.stringify({ [MARKUP]: MARKUP }), headers: { [MARKUP]: MARKUP } }],
+  });
+  await shop.consume(MARKUP, MARKUP, "orders.dead-letter");
+  await tab.go(`topics/orders.dead-letter/records?from=offset&partition=0&offset=0&q=${encodeURIComponent("<img")}`);
+  await page.locator("dd").getByText(MARKUP).waitFor();
+  for (const fragment of ["topics/orders.dead-letter/consumers", "why/clients", "why/rebalances", "groups"]) {
+    await tab.go(fragment);
+    await page.locator("td").getByText(MARKUP).first().waitFor();
+    assert.equal(await page.locator("#injected").count(), 0, fragment);
+    await tab.shoot(fragment.replace("why/", "why-").replace(/.*\//, "").replace("groups", "groups-markup"));
+  }
+  await page.getByRole("link", { name: MARKUP }).click();
+  await tab.sees("rebalance started");
+  assert.equal(await page.locator("h1").innerText(), MARKUP);
+});
+
+test("a restricted user sees only its own topics, and an admin sees why it was denied", async () => {
+  const analyst = await Tab.open(browser, cluster.url);
+  await analyst.logIn("analyst");
+  await analyst.sees("1 topic, 6 partitions");
+  await analyst.go("topics/orders/records");
+  await analyst.sees("50 records from");
+  assert.ok(await analyst.page.getByRole("button", { name: "Produce" }).isDisabled());
+  await analyst.go(`groups/${encodeURIComponent(MARKUP)}`);
+  await analyst.sees("Not allowed");
+  await analyst.go("topics/payments/records");
+  await analyst.sees("Not allowed");
+  await analyst.shoot("denied");
+  await tab.go("why/denials");
+  await tab.sees(/Describe on topic payments/);
+  await tab.sees(MARKUP);
+  await tab.shoot("why-denials");
+
+  await tab.go("security/users?q=analyst");
+  await tab.click("Delete");
+  await tab.submit({ confirm: "analyst" });
+  await tab.sees("Deleted user analyst");
+  await analyst.go("groups");
+  await analyst.sees("Log in with your Kafka credentials");
+  assert.deepEqual(analyst.problems, []);
+  await analyst.page.close();
+});
+
+test("a very large record is shown in parts, and a phone's width needs no scrolling", async () => {
+  const value = JSON.stringify(Array.from({ length: 60_000 }, (_, index) => ({ n: index })));
+  await (await shop.producer("large")).send({ topic: "customers", messages: [{ key: Buffer.from([0xff, 0]), value }] });
+  await tab.go("topics/customers/records");
+  await page.locator(".record", { hasText: "ff 00" }).click();
+  await tab.sees("Showing 32 KiB. Show more");
+  await page.setViewportSize({ width: 420, height: 820 });
+  await tab.shoot("narrow");
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  await page.setViewportSize({ width: 1360, height: 820 });
+});
+
+test("the overview shows health and live traffic", async () => {
+  const stop = new AbortController();
+  const trading = shop.trade(stop.signal);
+  try {
+    await tab.go("overview");
+    await tab.sees("Healthy.");
+    await tab.sees("3 voters, tolerates 1 failure");
+    await tab.sees(/^[\d.]+ KiB\/s$/);
+    await tab.sees(/^[\d.]+ m?s$/);
+    for (const [fragment = "", name = ""] of [
+      ["overview", "overview"],
+      ["groups/fulfilment", "group"],
+    ]) {
+      await tab.go(fragment);
+      // The charts need time to fill.
+      if (SCREENSHOTS) await sleep(30_000);
+      await tab.shoot(name);
+    }
+    await tab.go("topics");
+    await tab.shoot("topics");
+  } finally {
+    stop.abort();
+    await trading;
+  }
+});
+
+test("with a node down, the console says so and still shows everything else", async () => {
+  await cluster.api("POST /topics", { name: "single", partitions: 3, replication_factor: 1 });
+  for (const partition of [0, 1, 2])
+    await cluster.api("POST /topics/{topic}/records", { partition, value: { text: "v" } }, "/topics/single/records");
+  await cluster.kill(3);
+  await tab.go("overview");
+  await tab.sees(/Node 3 is fenced/);
+  await tab.sees("1 partition is offline");
+  await tab.shoot("overview-down");
+  await page.getByRole("link", { name: "Why are replicas out of sync?" }).click();
+  await tab.sees("Node 3 is fenced: it has stopped");
+  await tab.shoot("why-replicas");
+  await tab.go("topics/single/records");
+  await tab.sees(/Records of partition \d are missing/);
+  await tab.sees(/^Incomplete$/);
+  assert.equal(await page.locator(".record").count(), 2);
+  await tab.go("topics/orders/partitions");
+  await tab.sees("Why is it out of sync?");
+  await tab.shoot("partitions");
+  await tab.go("groups");
+  await tab.sees("analytics-daily");
+
+  cluster.spawn(3);
+  await until("the cluster is healthy", async () => (await cluster.api("GET /cluster")).healthy);
+  await tab.go("overview");
+  await tab.sees("Healthy.");
+});
+
+test("a move is shown with its progress", async () => {
+  await cluster.command("config", "set", "--cluster", "chronik.moves.bytes.per.second=1024");
+  const producer = await shop.producer("bulk");
+  for (let batch = 0; batch < 8; batch++)
+    await producer.send({ topic: "single", messages: [{ partition: 0, value: "x".repeat(500_000) }] });
+  await cluster.command("topic", "alter", "single", "--replication-factor", "2");
+  await tab.sees("replication-factor");
+  await page.getByText("replication-factor").first().scrollIntoViewIfNeeded();
+  await tab.shoot("moves");
+});
+
+test("logging out ends the session", async () => {
+  await tab.click("Log out");
+  await tab.sees("Log in with your Kafka credentials");
+});

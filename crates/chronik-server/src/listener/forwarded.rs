@@ -1,0 +1,201 @@
+//! Requests that the console makes for its user, on this node or through the internal listener.
+//!
+//! ```text
+//! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request
+//! response: a Kafka response, or the JSON of a report
+//! ```
+//! Kafka messages have no size prefix. The serving node admits each one as it would on a client listener,
+//! with the user's principal and address, so its ACLs, quotas and audit log apply.
+//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests.
+
+mod reports;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_io::sync::Mutex;
+use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol};
+
+use crate::api::{self, Answer, ConnectionInfo};
+use crate::broker::node_reports::level_max;
+use crate::broker::{Broker, CONSOLE_LISTENER};
+use crate::net::Frame;
+use crate::peer::{Channel, PeerApiKey};
+use crate::security::audit::Caller;
+use crate::security::quota::Mute;
+
+const VERSION: u8 = 0;
+/// The size prefix of a Kafka frame.
+const SIZE_BYTES: usize = 4;
+
+/// What a console asks of a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ConsoleRequest {
+    /// A Kafka request.
+    Kafka(Bytes),
+    /// Counters of bytes, records and produce latency.
+    Traffic,
+    /// The connected clients.
+    Clients,
+    /// The latest denials.
+    Denials,
+    /// The followers that are out of sync, of the partitions that the node leads.
+    Followers,
+}
+
+/// A request with the user that it is made for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Forwarded {
+    pub(super) principal: Principal,
+    pub(super) peer: SocketAddr,
+    pub(super) request: ConsoleRequest,
+}
+
+impl Forwarded {
+    /// Has a node serve the request. The error is the reason why there is no response.
+    pub(super) async fn send(self, node: &Arc<Broker>, to: NodeId) -> Result<Bytes, String> {
+        if to == node.config.node_id {
+            return self.serve(node).await;
+        }
+        let image = node.image();
+        let broker = image.broker(to).ok_or("the node is not registered")?;
+        if broker.fenced {
+            return Err("the node is fenced".to_owned());
+        }
+        if level_max(broker) < ChronikVersion::Transactions as i16 {
+            return Err("the node runs a version without the console".to_owned());
+        }
+        let address = node.peers.address(to);
+        let address = address.ok_or("the node has no internal listener")?;
+        let (channel, key) = (Channel::Console, PeerApiKey::Console);
+        let response = node.peers.call(to, &address, channel, key, self.encode());
+        response.await.map_err(|error| error.to_string())
+    }
+
+    async fn serve(self, node: &Arc<Broker>) -> Result<Bytes, String> {
+        let caller = Caller {
+            principal: &self.principal,
+            peer: self.peer,
+            listener: CONSOLE_LISTENER,
+        };
+        let report = match &self.request {
+            ConsoleRequest::Kafka(bytes) => return admit(node, caller, bytes.clone()).await,
+            _ if !node.wait_for_acls(&self.principal).await => {
+                return Err("the node has not loaded the ACLs yet".to_owned());
+            }
+            ConsoleRequest::Traffic => reports::of_cluster(node, caller, reports::traffic),
+            ConsoleRequest::Clients => reports::of_cluster(node, caller, reports::clients),
+            ConsoleRequest::Denials => reports::denials(node, caller),
+            ConsoleRequest::Followers => reports::followers(node, caller),
+        };
+        Ok(report.to_string().into())
+    }
+
+    fn encode(&self) -> Bytes {
+        let mut w = Writer::default();
+        w.u8(VERSION);
+        w.str(self.principal.as_str());
+        w.str(&self.peer.to_string());
+        match &self.request {
+            ConsoleRequest::Kafka(bytes) => {
+                w.u8(0);
+                w.bytes.extend_from_slice(bytes);
+            }
+            ConsoleRequest::Traffic => w.u8(1),
+            ConsoleRequest::Clients => w.u8(2),
+            ConsoleRequest::Denials => w.u8(3),
+            ConsoleRequest::Followers => w.u8(4),
+        }
+        w.bytes.into()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let what = "a console request";
+        let mut r = Reader::new(bytes);
+        let version = r.u8()?;
+        if version != VERSION {
+            return Err(DecodeError::UnsupportedVersion {
+                what,
+                version,
+                newest: VERSION,
+            });
+        }
+        let principal = Principal::parse(&r.str()?).ok_or(DecodeError::Invalid { what })?;
+        let peer = r.str()?.parse().ok().ok_or(DecodeError::Invalid { what })?;
+        let request = match r.u8()? {
+            0 => ConsoleRequest::Kafka(bytes.slice_ref(r.rest())),
+            1 => ConsoleRequest::Traffic,
+            2 => ConsoleRequest::Clients,
+            3 => ConsoleRequest::Denials,
+            4 => ConsoleRequest::Followers,
+            _ => return Err(DecodeError::Invalid { what }),
+        };
+        Ok(Self {
+            principal,
+            peer,
+            request,
+        })
+    }
+}
+
+/// Serves the request of another node's console.
+pub(super) async fn respond(node: &Arc<Broker>, body: &Bytes) -> Result<Bytes, String> {
+    let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
+    forwarded.serve(node).await
+}
+
+/// Runs a Kafka request as the only one of a connection.
+async fn admit(node: &Arc<Broker>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
+    let frame = Frame::charged(bytes, &node.request_budget, node.config.request_bytes_max);
+    let frame = frame.await.map_err(|end| end.to_string())?;
+    let connection = Arc::new(ConnectionInfo {
+        allowed_topics: Mutex::default(),
+        listener: caller.listener.into(),
+        protocol: SecurityProtocol::Plaintext,
+        peer: caller.peer,
+        mute: Mute::default(),
+        software: OnceLock::new(),
+        principal: Mutex::new(caller.principal.clone()),
+        has_token_login: Mutex::new(false),
+        activity: None,
+    });
+    let admitted = api::admit(Arc::clone(node), Arc::clone(&connection), frame).await;
+    let answer = admitted.map_err(|refused| refused.to_string())?.await;
+    let Answer::Reply { reply, held } = answer.map_err(|refused| refused.to_string())? else {
+        return Err("the request has no response".to_owned());
+    };
+    let response = reply.into_bytes().await.map_err(|e| e.to_string())?;
+    drop(held);
+    // There is no next request to hold back, so a quota delays the response.
+    if let Some(until) = connection.mute.until() {
+        node.env.clock.sleep_until(until).await;
+    }
+    Ok(response.slice(SIZE_BYTES..))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_request_of_version_0_is_read() {
+        let stored = Bytes::from_static(b"\0\0\0\0\x06User:a\0\0\0\x0910.0.0.1:7\0rest");
+        assert!(Forwarded::decode(&stored).is_err(), "its address is cut");
+        let stored = Bytes::from_static(b"\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7\0rest");
+        let mut request = Forwarded {
+            principal: Principal::user("a"),
+            peer: SocketAddr::from(([10, 0, 0, 1], 7)),
+            request: ConsoleRequest::Kafka(Bytes::from_static(b"rest")),
+        };
+        assert_eq!(Forwarded::decode(&stored).unwrap(), request);
+        assert_eq!(request.encode(), stored);
+        use ConsoleRequest::{Clients, Denials, Followers, Traffic};
+        for (kind, report) in (1..).zip([Traffic, Clients, Denials, Followers]) {
+            request.request = report;
+            assert_eq!(request.encode().last(), Some(&kind));
+            assert_eq!(Forwarded::decode(&request.encode()).unwrap(), request);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What a node knows beyond the Kafka protocol, as JSON for the console.
+//!
+//! A report is `null` if the user may not have it. A list is `items`; later versions only add keys.
+
+use chronik_controller::acl::{AclOperation, Resource};
+use serde_json::{Value, json};
+
+use crate::broker::Broker;
+use crate::security::audit::Caller;
+
+/// The most followers in a report.
+const FOLLOWERS_MAX: usize = 2000;
+
+/// A report that needs Describe on the cluster.
+pub(super) fn of_cluster(node: &Broker, caller: Caller<'_>, report: fn(&Broker) -> Value) -> Value {
+    match node.authorize(caller, "/api/v1", AclOperation::Describe, Resource::CLUSTER) {
+        Ok(()) => report(node),
+        Err(_) => Value::Null,
+    }
+}
+
+pub(super) fn traffic(node: &Broker) -> Value {
+    let mut report = node.metrics.traffic();
+    report["produced_records"] = node.replicas.traffic().produced_records().into();
+    report["at_ms"] = node.env.clock.wall().as_millis().into();
+    report
+}
+
+pub(super) fn clients(node: &Broker) -> Value {
+    node.clients.report(node.env.clock.now())
+}
+
+/// Without Describe on the cluster, a user gets only its own denials.
+pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
+    let is_restricted = !node.may(caller, AclOperation::Describe, Resource::CLUSTER);
+    (node.audit).denials(is_restricted.then_some(caller.principal))
+}
+
+/// The followers outside the ISR, of the topics that the user may describe.
+pub(super) fn followers(node: &Broker, caller: Caller<'_>) -> Value {
+    let (image, now) = (node.image(), node.env.clock.now());
+    let mut items = Vec::new();
+    for partition in node.replicas.all() {
+        let (topic, id) = partition.key();
+        let Some(state) = image.topic_by_id(topic).and_then(|t| t.partition(id)) else {
+            continue;
+        };
+        let name = partition.topic.as_str();
+        let may_describe = || node.may(caller, AclOperation::Describe, Resource::topic(name));
+        if state.isr.len() == state.replicas.len() || !may_describe() {
+            continue;
+        }
+        for follower in state.replicas.iter().filter(|n| !state.isr.contains(n)) {
+            let Some(progress) = partition.follower_progress(*follower) else {
+                continue;
+            };
+            let caught_up = progress.caught_up_at;
+            items.push(json!({
+                "topic": name,
+                "partition": id.get(),
+                "follower": follower.get(),
+                "fenced": !image.is_active(*follower),
+                "records_behind": progress.records_behind,
+                "caught_up_ms_ago": caught_up.map(|at| now.since(at).as_millis() as u64),
+                "syncing_backlog": progress.is_syncing_backlog,
+                "throttled": partition.is_follower_throttled(*follower),
+            }));
+        }
+    }
+    let left_out = items.len().saturating_sub(FOLLOWERS_MAX);
+    items.truncate(FOLLOWERS_MAX);
+    json!({ "items": items, "left_out": left_out })
+}

@@ -1,0 +1,145 @@
+//! What a console may use of its node: the HTTP login, and requests to any node as the logged-in user.
+//!
+//! A [`ConsoleUser`] comes only from a login, and every request carries its principal and address.
+//! Absent: the console itself, which the binary supplies; the simulation runs without it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use chronik_types::{NodeId, Principal};
+
+use super::Pages;
+use super::login::{Client, log_in};
+use crate::broker::Broker;
+use crate::listener::forwarded::{ConsoleRequest, Forwarded};
+use crate::security::sasl::failure::Failure;
+use crate::security::sasl::{CredentialSource, Identity};
+
+/// Builds the routes that serve every path that the node has no route for.
+pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
+
+/// A console's way into its node.
+#[derive(Clone)]
+pub struct Gateway(pub(super) Pages);
+
+/// Why a request has no user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoginError {
+    /// The request has no credentials.
+    Required,
+    /// The credentials are wrong.
+    Rejected,
+    /// The node cannot check them now, for this reason.
+    Unavailable(String),
+}
+
+/// The user behind an HTTP request.
+#[derive(Clone)]
+pub struct ConsoleUser {
+    node: Arc<Broker>,
+    identity: Identity,
+    peer: SocketAddr,
+    is_authenticated: bool,
+}
+
+impl Gateway {
+    /// The address of a request's client.
+    #[must_use]
+    pub fn client_address(request: &Parts) -> Option<SocketAddr> {
+        request.extensions.get::<Client>().map(|client| client.peer)
+    }
+
+    /// Identifies a client as the node's own routes do: by its `Authorization` header, by its
+    /// certificate, or as anonymous if no listener authenticates.
+    pub async fn log_in(&self, request: &Parts) -> Result<ConsoleUser, LoginError> {
+        let client = request.extensions.get::<Client>();
+        let Some((node, client)) = self.0.node.get().zip(client) else {
+            let stage = self.0.health.stage();
+            return Err(LoginError::Unavailable(format!("it is starting ({stage})")));
+        };
+        let is_required = node.config.sasl.is_http_login_required;
+        let external = |principal| Identity {
+            principal,
+            source: CredentialSource::External,
+            expiry: None,
+        };
+        let header = request.headers.get(AUTHORIZATION).filter(|_| is_required);
+        let identity = match (header, &client.certified) {
+            (Some(header), _) => match Box::pin(log_in(node, client.peer, header)).await {
+                Ok(identity) => identity,
+                Err(failure @ Failure::Unavailable(_)) => {
+                    return Err(LoginError::Unavailable(failure.to_string()));
+                }
+                Err(_) => return Err(LoginError::Rejected),
+            },
+            (None, Some(principal)) => external(principal.clone()),
+            (None, None) if is_required => return Err(LoginError::Required),
+            (None, None) => external(Principal::anonymous()),
+        };
+        Ok(ConsoleUser {
+            node: Arc::clone(node),
+            identity,
+            peer: client.peer,
+            is_authenticated: is_required || client.certified.is_some(),
+        })
+    }
+}
+
+impl ConsoleUser {
+    /// The principal that ACLs apply to.
+    #[must_use]
+    pub const fn principal(&self) -> &Principal {
+        &self.identity.principal
+    }
+
+    /// Whether the user has proved its identity.
+    #[must_use]
+    pub const fn is_authenticated(&self) -> bool {
+        self.is_authenticated
+    }
+
+    /// Whether the login's credential still exists and has not expired.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let (image, now) = (self.node.image(), self.node.env.clock.wall());
+        self.identity.expiry.is_none_or(|expiry| now < expiry)
+            && !self.identity.source.is_revoked(image.credentials(), now)
+    }
+
+    /// The node that serves the console.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.node.config.node_id
+    }
+
+    /// The registered nodes, each with the first address that it advertises to clients.
+    #[must_use]
+    pub fn advertised_addresses(&self) -> BTreeMap<NodeId, String> {
+        let image = self.node.image();
+        let addresses = image.brokers().filter_map(|broker| {
+            let mut listeners = broker.listeners.iter();
+            let first = listeners.find(|listener| listener.name != crate::peer::LISTENER)?;
+            let address = match first.host.contains(':') {
+                true => format!("[{}]:{}", first.host, first.port),
+                false => format!("{}:{}", first.host, first.port),
+            };
+            Some((broker.node, address))
+        });
+        addresses.collect()
+    }
+
+    /// Has a node serve a request of this user. The error is the reason why there is no response.
+    pub async fn send(&self, to: NodeId, request: ConsoleRequest) -> Result<Bytes, String> {
+        let forwarded = Forwarded {
+            principal: self.identity.principal.clone(),
+            peer: self.peer,
+            request,
+        };
+        Box::pin(forwarded.send(&self.node, to)).await
+    }
+}

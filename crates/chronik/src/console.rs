@@ -1,0 +1,92 @@
+//! Connects the web console to the node. Neither crate depends on the other, so that the simulation
+//! does not compile the console, and the console cannot reach past the node's admission.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_console::{LoginError, Mode, NodeRequest, Options, Parts, Report};
+use chronik_io::task::BoxFuture;
+use chronik_server::settings::NodeConfig;
+use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
+use chronik_types::{NodeId, Principal};
+
+/// The console for a node with these settings; `None` if it is off.
+pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
+    let mode = match config.text("chronik.console.mode") {
+        "off" => return None,
+        "read-only" => Mode::ReadOnly,
+        "read-write" => Mode::ReadWrite,
+        _ => Mode::Auto,
+    };
+    let listed = config.text("chronik.console.hosts").split(',');
+    let mut hosts: Vec<_> = listed.map(|host| host.trim().to_owned()).collect();
+    let advertised = config.listeners.iter().map(|own| config.told_of(own));
+    hosts.extend(advertised.chain(&config.http).map(|own| own.host.clone()));
+    hosts.push(chronik_io::host_name());
+    hosts.retain(|host| !host.is_empty());
+    Some(Box::new(move |gateway| {
+        chronik_console::router(Arc::new(Node(gateway)), Options { mode, hosts })
+    }))
+}
+
+struct Node(Gateway);
+
+impl chronik_console::Node for Node {
+    fn client_address(&self, request: &Parts) -> Option<SocketAddr> {
+        Gateway::client_address(request)
+    }
+
+    fn log_in<'a>(
+        &'a self,
+        request: &'a Parts,
+    ) -> BoxFuture<'a, Result<Arc<dyn chronik_console::User>, LoginError>> {
+        Box::pin(async move {
+            match self.0.log_in(request).await {
+                Ok(user) => Ok(Arc::new(User(user)) as Arc<dyn chronik_console::User>),
+                Err(chronik_server::LoginError::Required) => Err(LoginError::Required),
+                Err(chronik_server::LoginError::Rejected) => Err(LoginError::Rejected),
+                Err(chronik_server::LoginError::Unavailable(why)) => {
+                    Err(LoginError::Unavailable(why))
+                }
+            }
+        })
+    }
+}
+
+struct User(ConsoleUser);
+
+impl chronik_console::User for User {
+    fn principal(&self) -> &Principal {
+        self.0.principal()
+    }
+
+    fn is_authenticated(&self) -> bool {
+        self.0.is_authenticated()
+    }
+
+    fn is_valid(&self) -> bool {
+        self.0.is_valid()
+    }
+
+    fn node_id(&self) -> NodeId {
+        self.0.node_id()
+    }
+
+    fn advertised_addresses(&self) -> BTreeMap<NodeId, String> {
+        self.0.advertised_addresses()
+    }
+
+    fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>> {
+        let request = match request {
+            NodeRequest::Kafka(bytes) => ConsoleRequest::Kafka(bytes),
+            NodeRequest::Report(Report::Traffic) => ConsoleRequest::Traffic,
+            NodeRequest::Report(Report::Clients) => ConsoleRequest::Clients,
+            NodeRequest::Report(Report::Denials) => ConsoleRequest::Denials,
+            NodeRequest::Report(Report::Followers) => ConsoleRequest::Followers,
+        };
+        let user = self.0.clone();
+        Box::pin(async move { user.send(to, request).await })
+    }
+}

@@ -1,0 +1,108 @@
+//! `cargo xtask console`: builds, checks and tests the console's pages, with the tools that their lock
+//! file pins. The built pages are committed, so `cargo build` needs none of this. The tools run
+//! in a copy of the sources below `target/`.
+
+use crate::foreign::{copy, same};
+use crate::process::{
+    built, cargo, command, create_dir, installed, root, run_logged, run_shown_to_end, target,
+};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+const FOLDERS: [&str; 3] = ["src", "test", "dist"];
+const FILES: [&str; 6] = [
+    ".npmrc",
+    "biome.json",
+    "build.mjs",
+    "package.json",
+    "package-lock.json",
+    "tsconfig.json",
+];
+const INSTALL_MAX: Duration = Duration::from_secs(600);
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Console {
+    /// Format the pages' source, and build the assets that the binary embeds
+    Build,
+    /// Run Biome and the type checker, and check that the built assets are current
+    Check,
+    /// Run the browser tests in headless Chromium, against three nodes
+    Test {
+        /// Write a screenshot of every page, light and dark, to target/screenshots
+        #[arg(long)]
+        screenshots: bool,
+    },
+}
+
+pub(crate) fn run(what: &Console) -> Result<(), String> {
+    prepare(&target().join("verify/console-install.log"))?;
+    match what {
+        Console::Build => {
+            run_shown_to_end(&mut script("fix"))?;
+            copy_sources(&workplace(), &sources())
+        }
+        Console::Check => run_shown_to_end(&mut check()),
+        Console::Test { screenshots } => {
+            run_shown_to_end(&mut cargo(["build", "-p", "chronik"]))?;
+            let mut test = browser_tests();
+            if *screenshots {
+                test.env("CONSOLE_SCREENSHOTS", target().join("screenshots"));
+            }
+            run_shown_to_end(&mut test)
+        }
+    }
+}
+
+/// Copies the sources, and installs the pinned tools unless they are installed.
+pub(crate) fn prepare(log: &Path) -> Result<(), String> {
+    for folder in FOLDERS {
+        let _ = std::fs::remove_dir_all(workplace().join(folder));
+    }
+    create_dir(&workplace())?;
+    copy_sources(&sources(), &workplace())?;
+    let pins = sources().join("package-lock.json");
+    let stamp = workplace().join("node_modules/installed.json");
+    if same(&pins, &stamp) {
+        return Ok(());
+    }
+    if !installed("npm") {
+        return Err("npm is not installed".to_owned());
+    }
+    let mut npm = command("npm");
+    npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    run_logged(npm.current_dir(workplace()), log, INSTALL_MAX)?;
+    copy(&pins, &stamp)
+}
+
+pub(crate) fn check() -> Command {
+    script("check")
+}
+
+/// The browser tests, against the debug binary.
+pub(crate) fn browser_tests() -> Command {
+    let mut test = script("test");
+    test.env("CONSOLE_BINARY", built("debug", "chronik"));
+    test.env("CONSOLE_WORK", target().join("tmp"));
+    test
+}
+
+fn script(name: &str) -> Command {
+    let mut npm = command("npm");
+    npm.args(["run", "--silent", name]).current_dir(workplace());
+    npm
+}
+
+fn copy_sources(from: &Path, to: &Path) -> Result<(), String> {
+    let mut cp = command("cp");
+    cp.arg("-R").args(FOLDERS).args(FILES).arg(to);
+    run_shown_to_end(cp.current_dir(from))
+}
+
+fn workplace() -> PathBuf {
+    target().join("console")
+}
+
+fn sources() -> PathBuf {
+    root().join("crates/chronik-console/web")
+}
