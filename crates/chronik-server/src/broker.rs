@@ -46,6 +46,7 @@ use crate::security::audit::Audit;
 use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::NodeTls;
+use crate::settings::advertised;
 use crate::settings::broker::BrokerSettings;
 use crate::settings::internal_topics::creatable;
 use crate::settings::{Endpoint, NodeConfig};
@@ -360,9 +361,13 @@ impl Broker {
             let address = broker.listener(listener)?;
             (&address.host, address.port)
         };
+        let (host, port) = match advertised::dynamic(image, node, listener) {
+            Some(changed) => (changed.host, changed.port),
+            None => (host.clone(), port),
+        };
         Some(BrokerView {
             node,
-            host: host.clone(),
+            host,
             port,
             rack: broker.rack.clone(),
             is_fenced: !broker.is_active(),

@@ -5,6 +5,7 @@
 //! Absent: reading the environment or files (the binary does), topic settings (the controller's
 //! `topic_config` has those).
 
+pub(crate) mod advertised;
 pub(crate) mod authorization;
 pub(crate) mod broker;
 mod cluster;
@@ -20,6 +21,7 @@ mod reference;
 pub(crate) mod sasl;
 mod session_timing;
 mod spelling;
+pub(crate) mod startup_topics;
 mod tls;
 pub(crate) mod topic;
 mod transactions;
@@ -354,6 +356,15 @@ const GENERAL: &[Setting] = &[
         Kind::Int(0, i32::MAX as i64),
         "Broker ID of this node, unique in the cluster.",
     ),
+    flag(
+        "chronik.node.id.from.hostname",
+        "node-id-from-hostname",
+        "BOOL",
+        "false",
+        Kind::Bool,
+        "Take node.id from the number that ends the host name, as in the pod chronik-2 of a StatefulSet. A node whose ID is not in chronik.voters joins the cluster of those voters.",
+    ),
+    startup_topics::SETTING,
     flag(
         "broker.rack",
         "rack",

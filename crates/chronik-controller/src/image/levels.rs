@@ -19,6 +19,8 @@ pub enum Capability {
     Quotas,
     /// Transactions.
     Transactions,
+    /// `advertised.listeners` as a dynamic configuration, which an older node would ignore.
+    AdvertisedListeners,
 }
 
 impl MetadataImage {
@@ -33,6 +35,10 @@ impl MetadataImage {
             ),
             Capability::Quotas => ("Client quotas need", ChronikVersion::Security),
             Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
+            Capability::AdvertisedListeners => (
+                "Changing advertised.listeners needs",
+                ChronikVersion::Transactions,
+            ),
         };
         if self.has_level(level) {
             return Ok(());

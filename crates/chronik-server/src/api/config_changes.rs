@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::{
-    ApiError, ConfigAlteration, ConfigResource, ControllerRequest, ControllerResponse,
+    ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest, ControllerResponse,
     IncrementalAlterConfigs,
 };
 use chronik_protocol::Str;
@@ -14,6 +14,7 @@ use chronik_types::ErrorCode;
 
 use super::Context;
 use super::config_resource::invalid;
+use crate::settings::advertised;
 use crate::telemetry::log_levels::{LevelChange, LogLevel};
 
 /// The client's own timeout governs; this is what Kafka's clients use.
@@ -41,9 +42,16 @@ pub(super) fn refused_twice() -> ApiError {
 /// Carries out what is legal; the outcome of each, in order.
 pub(super) async fn carry_out(
     context: &Context,
-    changes: Vec<Result<Change, ApiError>>,
+    mut changes: Vec<Result<Change, ApiError>>,
     validate_only: bool,
 ) -> Vec<Result<(), ApiError>> {
+    for change in &mut changes {
+        if let Ok(Change::Stored(alteration)) = change
+            && let Err(error) = check_advertised(context, alteration).await
+        {
+            *change = Err(error);
+        }
+    }
     let stored = changes.iter().filter_map(|change| match change {
         Ok(Change::Stored(alteration)) => Some(alteration.clone()),
         Ok(Change::Loggers(_)) | Err(_) => None,
@@ -68,6 +76,26 @@ pub(super) async fn carry_out(
         }
     };
     changes.into_iter().map(outcome).collect()
+}
+
+/// Validates a change of this broker's `advertised.listeners`, which the controller cannot parse.
+async fn check_advertised(
+    context: &Context,
+    alteration: &ConfigAlteration,
+) -> Result<(), ApiError> {
+    let is_broker = matches!(alteration.resource, ConfigResource::Broker(_));
+    let mut ops = alteration.ops.iter();
+    let Some((name, op)) = ops.find(|(name, _)| is_broker && name == advertised::NAME) else {
+        return Ok(());
+    };
+    advertised::check(op, &context.node.config.listeners).map_err(|why| {
+        let text = format!("Invalid value for configuration {name}: {why}");
+        ApiError::new(ErrorCode::InvalidConfig, text)
+    })?;
+    context
+        .node
+        .wait_for_level(Capability::AdvertisedListeners)
+        .await
 }
 
 async fn decide(

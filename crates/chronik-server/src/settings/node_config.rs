@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use chronik_controller::CreatableTopic;
 use chronik_controller::acl::AuthorizerConfig;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
@@ -17,6 +18,7 @@ use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
 use super::quotas::QuotaWindows;
 use super::sasl::SaslConfig;
+use super::startup_topics;
 use super::{Endpoint, InvalidSetting, Kind, SETTINGS, Setting, Source, parse_endpoints};
 
 /// Typed settings, all checked.
@@ -80,6 +82,8 @@ pub struct NodeConfig {
     pub authorizer: Option<AuthorizerConfig>,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
+    /// `chronik.create.topics`
+    pub(crate) startup_topics: Vec<CreatableTopic>,
     /// `delete.topic.enable`
     pub delete_topic: bool,
     /// `log.retention.check.interval.ms`
@@ -278,6 +282,8 @@ impl NodeConfig {
             ),
             authorizer: super::authorization::read(&read)?,
             auto_create_topics: read.parsed("auto.create.topics.enable")?,
+            startup_topics: startup_topics::parse(read.text(startup_topics::SETTING.name))
+                .map_err(|why| read.invalid(startup_topics::SETTING.name, &why))?,
             delete_topic: read.parsed("delete.topic.enable")?,
             retention_check_interval: Duration::from_millis(
                 read.parsed("log.retention.check.interval.ms")?,

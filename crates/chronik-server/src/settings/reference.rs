@@ -65,6 +65,7 @@ A node's TOML file rejects them, except for the aliases above and the
 
 /// Kafka's defaults, where Chronik's differ.
 const KAFKA_DEFAULTS: &[(&str, &str)] = &[
+    ("advertised.listeners", "none"),
     ("broker.heartbeat.interval.ms", "`2000`"),
     ("broker.session.timeout.ms", "`9000`"),
     ("default.replication.factor", "`1`"),
@@ -208,6 +209,7 @@ fn values(kind: Kind) -> String {
 fn live(name: &str) -> &'static str {
     match name {
         "chronik.log.level" => "as `broker-loggers` with `kafka-configs`",
+        "advertised.listeners" => "`--broker` only",
         "chronik.durability" => "per topic only",
         "min.insync.replicas" => "`--cluster` only",
         _ if broker_config(name).is_some_and(|row| row.effect == Effect::Dynamic) => "yes",

@@ -13,6 +13,7 @@
 //! retried through leader changes. A line in the log claims a step only once it is applied.
 
 mod heartbeats;
+mod startup_topics;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +21,9 @@ use std::time::Duration;
 
 use chronik_controller::{
     AlterConfigOp, ApiError, BrokerRegistration, ConfigAlteration, ConfigResource,
-    ControllerRequest, ControllerResponse, CreateCluster, DirectoryState, IncrementalAlterConfigs,
-    Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus, WantedStatus,
+    ControllerRequest, ControllerResponse, CreatableTopic, CreateCluster, DirectoryState,
+    IncrementalAlterConfigs, Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus,
+    WantedStatus,
 };
 use chronik_raft::RaftNode;
 use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
@@ -65,14 +67,17 @@ impl std::fmt::Display for Failed {
 pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode, sessions: Arc<BrokerSessions>) {
     let (report, disk_hangs) = watch::channel(false);
     let serve = async {
-        let broker_epoch = start(&node).await;
-        keep_status(&node, broker_epoch, disk_hangs).await;
+        let (broker_epoch, postponed) = start(&node).await;
+        tokio::join!(
+            keep_status(&node, broker_epoch, disk_hangs),
+            startup_topics::create_when_possible(&node, postponed),
+        );
     };
     tokio::join!(heartbeats::run(&node, raft, sessions, report), serve);
 }
 
-/// Returns once the broker is registered and unfenced.
-async fn start(node: &Broker) -> BrokerEpoch {
+/// Returns once the broker is registered and unfenced, with the topics that wait for more brokers.
+async fn start(node: &Broker) -> (BrokerEpoch, Vec<CreatableTopic>) {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
     log_first_steps(node).await;
@@ -85,7 +90,7 @@ async fn start(node: &Broker) -> BrokerEpoch {
         );
         duplicate.note(is_duplicate).await;
         match tried {
-            Ok(broker_epoch) => return broker_epoch,
+            Ok(started) => return started,
             // The controller knows another life of this broker, or none.
             Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
@@ -125,7 +130,7 @@ async fn log_first_steps(node: &Broker) {
     tracing::info!(event = "leader_known", %leader, "the metadata quorum has a leader");
 }
 
-async fn attempt(node: &Broker) -> Result<BrokerEpoch, Failed> {
+async fn attempt(node: &Broker) -> Result<(BrokerEpoch, Vec<CreatableTopic>), Failed> {
     let broker_epoch = match node.broker_epoch() {
         Some(broker_epoch) => broker_epoch,
         None => begin(node).await?,
@@ -135,8 +140,9 @@ async fn attempt(node: &Broker) -> Result<BrokerEpoch, Failed> {
     }
     set_status(node, broker_epoch, WantedStatus::Unfenced).await?;
     share_min_isr(node).await?;
+    let postponed = startup_topics::create(node).await?;
     node.health.enter(Stage::Ready);
-    Ok(broker_epoch)
+    Ok((broker_epoch, postponed))
 }
 
 /// Registers, and waits until this node knows of it.

@@ -185,6 +185,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         differences.extend(ours.map(|c| format!("{scope} {}: not Kafka's", c.name)));
     }
     expect![[r#"
+        broker advertised.listeners: LIST null read-only -, here LIST null - -
         broker broker.heartbeat.interval.ms: INT 2000 read-only -, here INT 200 read-only -
         broker broker.session.timeout.ms: INT 9000 read-only -, here INT 1500 read-only -
         broker listeners: LIST PLAINTEXT://:9092 - -, here LIST PLAINTEXT://127.0.0.1:9092 read-only -

@@ -1,0 +1,79 @@
+//! Creates the topics of `chronik.create.topics`.
+//!
+//! They exist when the node becomes ready, except those with more replicas than there are brokers.
+//! Waiting for these would keep an orchestrator from starting the other brokers.
+
+use chronik_controller::{
+    ApiError, ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics,
+};
+use chronik_types::ErrorCode;
+
+use super::{Failed, RETRY_MAX, submit};
+use crate::broker::Broker;
+
+/// Creates the missing topics, and returns those that need more brokers.
+pub(super) async fn create(node: &Broker) -> Result<Vec<CreatableTopic>, Failed> {
+    let postponed = create_missing(node, &node.config.startup_topics).await?;
+    for (topic, error) in &postponed {
+        tracing::warn!(event = "startup_topic_postponed", topic = topic.name, %error, "a topic of chronik.create.topics will be created once enough brokers have joined");
+    }
+    Ok(postponed.into_iter().map(|(topic, _)| topic).collect())
+}
+
+/// Tries again after each change of the metadata, until no topic is left.
+pub(super) async fn create_when_possible(node: &Broker, mut topics: Vec<CreatableTopic>) {
+    let mut images = node.image.clone();
+    while !topics.is_empty() {
+        tokio::time::sleep(RETRY_MAX).await;
+        images.mark_unchanged();
+        let Ok(postponed) = create_missing(node, &topics).await else {
+            continue;
+        };
+        topics = postponed.into_iter().map(|(topic, _)| topic).collect();
+        if !topics.is_empty() && images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn create_missing(
+    node: &Broker,
+    topics: &[CreatableTopic],
+) -> Result<Vec<(CreatableTopic, ApiError)>, Failed> {
+    let mut postponed = Vec::new();
+    // One request per topic: a long list could exceed the controller's limit for a request.
+    for topic in topics {
+        if node.image().topic(&topic.name).is_some() {
+            continue;
+        }
+        let request = ControllerRequest::CreateTopics(CreateTopics {
+            topics: vec![topic.clone()],
+            validate_only: false,
+        });
+        let (index, ControllerResponse::CreateTopics(results)) = submit(node, request).await?
+        else {
+            unreachable!("the controller's response has the type of its request");
+        };
+        node.published(index).await;
+        for (name, result) in results {
+            match result {
+                Ok(_) => {
+                    tracing::info!(
+                        event = "startup_topic_created",
+                        topic = name,
+                        "created a topic of chronik.create.topics"
+                    );
+                }
+                // Another node has the same setting.
+                Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
+                Err(error) if error.code == ErrorCode::InvalidReplicationFactor => {
+                    postponed.push((topic.clone(), error));
+                }
+                Err(error) => {
+                    tracing::warn!(event = "startup_topic_refused", topic = name, %error, "cannot create a topic of chronik.create.topics");
+                }
+            }
+        }
+    }
+    Ok(postponed)
+}
