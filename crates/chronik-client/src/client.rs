@@ -7,7 +7,7 @@
 mod acls;
 mod admin;
 mod configs;
-mod coordinator;
+pub(crate) mod coordinator;
 mod groups;
 mod log;
 mod open_transactions;
@@ -36,6 +36,7 @@ use crate::pool::Pool;
 use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 
 pub use acls::AclBinding;
+pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub(crate) use coordinator::CoordinatorKey;

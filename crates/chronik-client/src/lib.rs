@@ -4,7 +4,7 @@
 //! and [`Fetcher`] write and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
 //! under simulation, and nothing here depends on hash order, or on a random number outside TLS and SCRAM.
 //! Keeps I14 towards the server: frames, arrays and uncompressed batches are bounded.
-//! Absent: membership in consumer groups.
+//! [`Membership`] has the requests of a group member. Absent: a consumer that rebalances by itself.
 
 mod backoff;
 mod client;
@@ -14,6 +14,7 @@ mod error;
 mod fake;
 mod fetcher;
 pub mod health;
+mod membership;
 mod metadata;
 mod pool;
 mod producer;
@@ -39,6 +40,7 @@ pub use client::{
 pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
 pub use fetcher::{FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+pub use membership::{Assignor, Generation, Membership, MembershipOptions};
 pub use metadata::{Broker, Cluster, Partition, Topic};
 pub use producer::{
     Acks, Delivered, Delivery, Producer, ProducerOptions, ProducerRecord, SendError,

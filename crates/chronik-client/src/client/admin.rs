@@ -238,7 +238,7 @@ fn is_unknown(error: &ClientError) -> bool {
 }
 
 /// The one result that was asked for.
-pub(super) fn first<T>(api: ApiKey, subject: &str, results: Vec<T>) -> Result<T, ClientError> {
+pub(crate) fn first<T>(api: ApiKey, subject: &str, results: Vec<T>) -> Result<T, ClientError> {
     results
         .into_iter()
         .next()

@@ -6,7 +6,9 @@ use chronik_protocol::generated::describe_configs_request::DescribeConfigsResour
 use chronik_protocol::generated::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use chronik_protocol::generated::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use chronik_protocol::generated::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 use chronik_protocol::{ApiKey, Request};
 use chronik_types::{ErrorCode, NodeId};
 
@@ -208,13 +210,29 @@ impl Client {
             }],
             validate_only: false,
         };
-        self.ask_target(target, &request, |response| {
+        let check = |response: IncrementalAlterConfigsResponse| {
             let api = ApiKey::IncrementalAlterConfigs;
             let result = first(api, &name, response.responses)?;
             let message = result.error_message.as_deref();
             ClientError::check(api, &name, result.error_code, message)
-        })
-        .await
+        };
+        let is_address = |change: &ConfigChange| {
+            let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
+            name == "advertised.listeners"
+        };
+        // The address that is being corrected may be unreachable, so the bootstrap servers come first.
+        if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {
+            for addr in &self.0.bootstrap {
+                let sent = async { self.connection(addr).await?.ask(&request).await };
+                match sent.await.and_then(check) {
+                    // Another broker refuses the request with this code.
+                    Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
+                    Err(error) if error.is_retriable() => {}
+                    done => return done,
+                }
+            }
+        }
+        self.ask_target(target, &request, check).await
     }
 
     /// A node's own settings are asked of that node, all else of any.

@@ -1,6 +1,6 @@
 //! Finds the coordinator of a group or a transactional id, and sends it requests.
 
-use chronik_protocol::generated::FindCoordinatorRequest;
+use chronik_protocol::generated::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_protocol::{ApiKey, Request};
 
 use super::Client;
@@ -44,7 +44,6 @@ impl Client {
         &self,
         key: CoordinatorKey<'_>,
     ) -> Result<Connection, ClientError> {
-        let api = ApiKey::FindCoordinator;
         let (key_type, name) = match key {
             CoordinatorKey::Group(group) => (0, group),
             CoordinatorKey::Transaction(id) => (1, id),
@@ -55,14 +54,21 @@ impl Client {
             ..Default::default()
         };
         let response = self.ask_any(&request).await?;
-        let found = first(api, name, response.coordinators)?;
-        let message = found.error_message.as_deref();
-        ClientError::check(api, name, found.error_code, message)?;
-        let host = if found.host.contains(':') {
-            format!("[{}]", found.host)
-        } else {
-            found.host.to_string()
-        };
-        self.connection(&format!("{host}:{}", found.port)).await
+        let address = coordinator_address(name, response)?;
+        self.connection(&address).await
     }
+}
+
+/// The address in a response about one key.
+pub(crate) fn coordinator_address(
+    key: &str,
+    response: FindCoordinatorResponse,
+) -> Result<String, ClientError> {
+    let api = ApiKey::FindCoordinator;
+    let found = first(api, key, response.coordinators)?;
+    ClientError::check(api, key, found.error_code, found.error_message.as_deref())?;
+    Ok(match found.host.contains(':') {
+        true => format!("[{}]:{}", found.host, found.port),
+        false => format!("{}:{}", found.host, found.port),
+    })
 }
