@@ -11,6 +11,7 @@ mod machine;
 pub mod net;
 pub mod panic;
 mod process;
+mod resolver;
 pub mod sync;
 pub mod task;
 mod waits;
@@ -21,4 +22,5 @@ pub use machine::{
     open_files_max, processors, too_many_open_files,
 };
 pub use process::ProcessUsage;
+pub use resolver::use_built_in_name_services;
 pub use waits::{Wait, WaitCause, Waits};

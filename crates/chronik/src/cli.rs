@@ -11,9 +11,12 @@ mod consume;
 mod format;
 mod given;
 mod group;
+mod health;
 mod load_test;
 mod log;
+mod man;
 mod output;
+mod partitions;
 mod produce;
 mod profile;
 mod quota;
@@ -91,6 +94,7 @@ pub(crate) fn command() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(start::command())
+        .subcommand(health::command())
         .subcommand(topic::command())
         .subcommand(produce::command())
         .subcommand(consume::command())
@@ -106,7 +110,8 @@ pub(crate) fn command() -> Command {
         .subcommand(tls::command())
         .subcommand(bench::command())
         .subcommand(verify::command())
-        .subcommand(completions::command());
+        .subcommand(completions::command())
+        .subcommand(man::command());
     connection::with_options(command)
 }
 
@@ -127,6 +132,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     };
     match dispatch(&matches) {
         Ok(()) => exit(Code::Success),
+        // The reader of standard output has gone.
+        Err(failure) if failure.code == Code::Success => exit(Code::Success),
         Err(failure) => {
             output::note(&format!("chronik: {}", failure.message));
             exit(failure.code)
@@ -141,6 +148,7 @@ fn exit(code: Code) -> ExitCode {
 fn dispatch(matches: &ArgMatches) -> Outcome {
     match matches.subcommand() {
         Some(("start", args)) => start::run(args),
+        Some(("health", args)) => health::run(args),
         Some(("topic", args)) => topic::run(args),
         Some(("produce", args)) => produce::run(args),
         Some(("consume", args)) => consume::run(args),
@@ -157,6 +165,7 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         Some(("bench", args)) => bench::run(args),
         Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args),
+        Some(("man", args)) => man::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     }
 }

@@ -6,5 +6,8 @@ mod logging;
 mod os;
 
 fn main() -> std::process::ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        chronik_io::use_built_in_name_services();
+    }
     cli::run(std::env::args_os().collect())
 }

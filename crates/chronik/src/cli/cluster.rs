@@ -24,7 +24,6 @@ use chronik_types::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 
 use super::connection::{Target, advice};
-use super::load_test::flag;
 use super::{Failure, Outcome};
 
 /// The commands about the cluster itself.
@@ -66,7 +65,7 @@ pub(super) fn bootstrap() -> Arg {
 
 /// Adds `--json` and `--bootstrap`.
 pub(super) fn with_json_and_bootstrap(command: Command) -> Command {
-    command.args([flag("json", "Print one line of JSON"), bootstrap()])
+    command.args([super::output::json_flag(), bootstrap()])
 }
 
 /// Runs a command that talks to a cluster.

@@ -5,11 +5,12 @@ mod import;
 mod in_words;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::SETTINGS;
+use chronik_server::settings::{SETTINGS, Setting, Source};
 use clap::{Arg, ArgMatches, Command, ValueHint};
+use serde_json::{Value, json};
 
 use super::given::{self, with_settings};
-use super::output::Output;
+use super::output::{self, Output};
 use super::{Failure, Outcome, cluster};
 
 pub(super) use cluster_wide::remarks;
@@ -21,7 +22,8 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("reference")
-                .about("List all node settings with flag, environment variable, type, default and description"),
+                .about("List all node settings with flag, environment variable, type, default and description")
+                .arg(output::json_flag()),
         )
         .subcommand(with_settings(
             Command::new("check")
@@ -33,7 +35,8 @@ pub(super) fn command() -> Command {
                     Arg::new("FILE")
                         .value_hint(ValueHint::FilePath)
                         .required(true).help("Configuration file: TOML, or a Kafka server.properties"),
-                ),
+                )
+                .arg(output::json_flag()),
         ))
         .subcommand(cluster_wide::describe_command())
         .subcommand(cluster_wide::set_command())
@@ -43,10 +46,8 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     match args.subcommand() {
-        Some(("reference", _)) => {
-            let mut out = Output::new();
-            out.bytes(reference().as_bytes())?;
-            out.flush()
+        Some(("reference", args)) => {
+            output::result(args, &reference_json(), reference().trim_end())
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
@@ -54,6 +55,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             chronik_server::check_tls(&found.config)
                 .map_err(|why| Failure::new(ExitCode::Usage, why))?;
             let mut out = Output::new();
+            if args.get_flag("json") {
+                out.json(&checked_json(path, &found))?;
+                return out.flush();
+            }
             out.line(&format!("{path}: {} settings, valid", found.in_file))?;
             out.bytes(in_words::of(&found.config).as_bytes())?;
             for remark in found.remarks {
@@ -67,6 +72,39 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         Some(("import", args)) => import::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     }
+}
+
+/// The values of passwords and of the cluster secret are not in `values`.
+fn checked_json(path: &str, found: &given::Configured) -> Value {
+    let config = &found.config;
+    let given = config.values.iter();
+    let given = given.filter(|(_, (_, source))| *source != Source::Default);
+    let settings = given.map(|(name, (value, source))| {
+        let is_sensitive = Setting::find(name).is_some_and(|row| row.kind.is_sensitive());
+        let value = Some(value).filter(|_| !is_sensitive);
+        json!({ "name": name, "value": value, "source": source.to_string() })
+    });
+    json!({
+        "file": path,
+        "valid": true,
+        "node_id": config.node_id.get(),
+        "settings": settings.collect::<Vec<_>>(),
+        "warnings": found.remarks,
+    })
+}
+
+fn reference_json() -> Value {
+    let settings = SETTINGS.iter().map(|setting| {
+        json!({
+            "name": setting.name,
+            "flag": setting.flag.map(|flag| format!("--{flag}")),
+            "variable": setting.variable(),
+            "type": setting.kind.type_name(),
+            "default": Some(setting.default).filter(|text| !text.is_empty()),
+            "description": setting.doc,
+        })
+    });
+    settings.collect()
 }
 
 fn reference() -> String {

@@ -1,25 +1,27 @@
-//! `chronik consume TOPIC`: prints records, from where to where one wants.
+//! `chronik consume TOPIC...`: prints the records between a start and an end.
 //!
-//! Without a start it reads what comes from now on, as Kafka's own tool does; with one it stops at
-//! the end unless told to follow. Keeps: exit 0 only if what was asked for was printed: `--count`
-//! records, or everything up to the end. Absent: consumer groups, and order between partitions.
+//! Without a start it waits for new records, as Kafka's own tool does; with one it stops at the end
+//! unless it follows. Keeps: exit 0 only if everything requested was printed: `--count` records, or
+//! all up to the end. Absent: order between partitions, except with `--last`.
 
-use std::future::ready;
+mod last;
+mod member;
+mod printer;
+
 use std::time::Duration;
 
-use chronik_client::{
-    Client, FetchedRecord, Fetcher, FetcherOptions, IfMissing, PartitionRange, Start, Stop,
-};
+use chronik_client::{Client, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 
-use super::format::{Field, Format};
-use super::output::Output;
-use super::record_json::Printed;
+use self::member::Member;
+use self::printer::Printer;
+use super::format::Format;
+use super::load_test::Signals;
 use super::time::{parse_duration, parse_time};
-use super::{Failure, Outcome, cluster};
+use super::{Failure, Outcome, cluster, partitions};
 use cluster::explain;
 
 pub(super) fn command() -> Command {
@@ -30,33 +32,48 @@ pub(super) fn command() -> Command {
             .help(help)
     };
     Command::new("consume")
-        .about("Print the records of a topic, without joining a consumer group")
+        .about("Print the records of topics, alone or as a member of a consumer group")
         .after_help(
             "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
              chronik consume orders                                 new records, until interrupted\n  \
              chronik consume orders --from-beginning                all records, then exit\n  \
+             chronik consume orders payments --last 10 --follow     as tail -f does\n  \
              chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
+             chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
              --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D timestamp as RFC 3339, \
-             %k key, %v value, %h headers, %% a percent sign; escapes \\n, \\t, \\0, \\\\.\n\
+             %k key, %v or %s value, %K key size, %V or %S value size, %h headers, %{NAME} one header, \
+             %% a percent sign; escapes \\n, \\r, \\t, \\0, \\\\.\n\
              Exit codes: 0 all requested records were printed; 1 an error, too few records, or a timeout.",
         )
-        .arg(Arg::new("TOPIC").required(true).help("Topic to consume from"))
+        .arg(Arg::new("TOPIC").required(true).num_args(1..).help("Topics to consume from"))
+        .arg(partitions::option("Consume only these partitions of each topic; repeatable"))
         .arg(
-            Arg::new("partition")
-                .long("partition")
-                .value_name("N")
-                .action(ArgAction::Append)
-                .value_parser(value_parser!(i32).range(0..))
-                .help("Consume only this partition; repeatable"),
+            Arg::new("group")
+                .long("group")
+                .short('g')
+                .value_name("GROUP")
+                .value_parser(NonEmptyStringValueParser::new())
+                .conflicts_with_all(["partition", "last", "to"])
+                .help("Join this consumer group, commit what is printed, and wait for new records; a start position applies only to partitions without a committed offset"),
         )
         .arg(flag("from-beginning", "Start at the earliest offset"))
         .arg(
             Arg::new("offset")
                 .long("offset")
-                .value_name("N|earliest|latest")
+                .short('o')
+                .value_name("N|-N|earliest|latest")
+                .allow_negative_numbers(true)
                 .value_parser(parse_offset)
-                .help("Start at this offset in each partition"),
+                .help("Start at this offset in each partition; -N is N offsets before its end"),
+        )
+        .arg(
+            Arg::new("last")
+                .long("last")
+                .value_name("N")
+                .value_parser(value_parser!(u32).range(1..=1_000_000))
+                .conflicts_with_all(["count", "to"])
+                .help("Print the newest N records of all partitions together, the oldest first"),
         )
         .arg(
             Arg::new("from")
@@ -65,7 +82,7 @@ pub(super) fn command() -> Command {
                 .allow_hyphen_values(true)
                 .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now"),
         )
-        .group(ArgGroup::new("start").args(["from-beginning", "offset", "from"]))
+        .group(ArgGroup::new("start").args(["from-beginning", "offset", "from", "last"]))
         .arg(
             Arg::new("to")
                 .long("to")
@@ -78,6 +95,8 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("count")
                 .long("count")
+                .short('n')
+                .short_alias('c')
                 .value_name("N")
                 .value_parser(value_parser!(u64).range(1..))
                 .help("Stop after N records; fail if there are fewer"),
@@ -90,6 +109,11 @@ pub(super) fn command() -> Command {
                 .help("Stop after this time, such as 5s; with --count, wait up to this long for new records"),
         )
         .arg(flag("follow", "Keep waiting for new records at the end of the topic"))
+        .arg(
+            flag("exit-at-end", "Stop at the end of the topic, also in a group")
+                .short('e')
+                .conflicts_with("follow"),
+        )
         .arg(
             Arg::new("isolation-level")
                 .long("isolation-level")
@@ -105,17 +129,20 @@ pub(super) fn command() -> Command {
         )
         .arg(
             flag("json", "Print each record as one line of JSON")
+                .short('J')
                 .conflicts_with_all(["format", "fields"]),
         )
         .arg(
             Arg::new("format")
                 .long("format")
+                .short('f')
                 .value_name("TEXT")
                 .value_parser(Format::parse)
                 .conflicts_with("fields")
                 .help("Output format of each record; see the placeholders below"),
         )
         .arg(flag("show-timestamp", "Print the timestamp before the value"))
+        .arg(flag("show-topic", "Print the topic before the value"))
         .arg(flag("show-partition", "Print the partition before the value"))
         .arg(flag("show-offset", "Print the offset before the value"))
         .arg(flag("show-key", "Print the key before the value"))
@@ -124,6 +151,7 @@ pub(super) fn command() -> Command {
             ArgGroup::new("fields")
                 .args([
                     "show-timestamp",
+                    "show-topic",
                     "show-partition",
                     "show-offset",
                     "show-key",
@@ -141,18 +169,23 @@ pub(super) fn command() -> Command {
         .arg(cluster::bootstrap())
 }
 
-fn parse_offset(text: &str) -> Result<Start, String> {
-    match text {
-        "earliest" => Ok(Start::Earliest),
-        "latest" => Ok(Start::Latest),
-        number => match number
-            .parse::<u64>()
-            .ok()
-            .and_then(|n| i64::try_from(n).ok())
-        {
-            Some(offset) => Ok(Start::Offset(Offset::new(offset))),
-            None => Err("expected a non-negative offset, earliest or latest".to_owned()),
-        },
+/// A value of `--offset`.
+#[derive(Clone, Copy)]
+enum Position {
+    At(Start),
+    BeforeEnd(i64),
+}
+
+/// `beginning` and `end` are kcat's words, `start` is rpk's.
+fn parse_offset(text: &str) -> Result<Position, String> {
+    match (text, text.parse::<i64>()) {
+        ("earliest" | "beginning" | "start", _) => Ok(Position::At(Start::Earliest)),
+        ("latest" | "end", _) => Ok(Position::At(Start::Latest)),
+        (_, Ok(number)) if text.starts_with('-') => {
+            Ok(Position::BeforeEnd(number.saturating_neg()))
+        }
+        (_, Ok(offset)) => Ok(Position::At(Start::Offset(Offset::new(offset)))),
+        (_, Err(_)) => Err("expected an offset, -N, earliest or latest".to_owned()),
     }
 }
 
@@ -166,6 +199,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 #[derive(Debug, PartialEq)]
 struct Plan {
     start: Start,
+    /// `--offset -N`, which replaces `start`.
+    before_end: Option<i64>,
+    /// `--last`, which replaces `start`.
+    last: Option<usize>,
     stop: Stop,
     count: Option<u64>,
     timeout: Option<Duration>,
@@ -180,18 +217,29 @@ impl Plan {
             let millis = parse_time(text, now).map_err(|error| format!("--{name}: {error}"))?;
             Ok(Some(Timestamp::from_millis(millis)))
         };
-        let start = match (time("from")?, args.get_one::<Start>("offset")) {
-            (Some(time), _) => Start::Time(time),
-            (None, Some(start)) => *start,
-            (None, None) if args.get_flag("from-beginning") => Start::Earliest,
-            (None, None) => Start::Latest,
+        let position = args.get_one::<Position>("offset").copied();
+        let last = args.get_one::<u32>("last").map(|count| *count as usize);
+        let (start, before_end) = match (time("from")?, position) {
+            (Some(time), _) => (Start::Time(time), None),
+            (None, Some(Position::At(start))) => (start, None),
+            (None, Some(Position::BeforeEnd(count))) => (Start::Earliest, Some(count)),
+            (None, None) if args.get_flag("from-beginning") || last.is_some() => {
+                (Start::Earliest, None)
+            }
+            (None, None) => (Start::Latest, None),
         };
+        let is_member = args.contains_id("group");
+        if is_member && (before_end.is_some() || matches!(start, Start::Offset(_))) {
+            return Err("with --group, --offset must be earliest or latest; `chronik group reset-offsets` moves a group".to_owned());
+        }
         let count = args.get_one("count").copied();
         let timeout = args.get_one("timeout").copied();
         // Where there is nothing to read yet, stopping at the end would never read anything.
         let follows = args.get_flag("follow")
+            || is_member
             || start == Start::Latest
             || (count.is_some() && timeout.is_some());
+        let follows = follows && !args.get_flag("exit-at-end");
         let stop = match time("to")? {
             Some(time) => Stop::Time(time),
             None if follows => Stop::Never,
@@ -199,6 +247,8 @@ impl Plan {
         };
         Ok(Self {
             start,
+            before_end,
+            last,
             stop,
             count,
             timeout,
@@ -206,61 +256,28 @@ impl Plan {
     }
 }
 
-/// How records are printed.
-enum Style {
-    Json,
-    Text { format: Format, null: String },
-}
-
-impl Style {
-    fn new(args: &ArgMatches) -> Self {
-        if args.get_flag("json") {
-            return Self::Json;
-        }
-        let shown = [
-            ("show-timestamp", Field::Date),
-            ("show-partition", Field::Partition),
-            ("show-offset", Field::Offset),
-            ("show-key", Field::Key),
-            ("show-headers", Field::Headers),
-        ];
-        let fields = shown.iter().filter(|(name, _)| args.get_flag(name));
-        let mut fields: Vec<_> = fields.map(|(_, field)| *field).collect();
-        fields.push(Field::Value);
-        let null: &String = args.get_one("null-value").expect("clap has a default");
-        Self::Text {
-            format: match args.get_one::<Format>("format") {
-                Some(format) => format.clone(),
-                None => Format::tabbed(&fields),
-            },
-            null: null.clone(),
-        }
-    }
-
-    fn print(&self, record: &FetchedRecord, out: &mut Output) -> Outcome {
-        match self {
-            Self::Json => out.json(&Printed(record)),
-            Self::Text { format, null } => {
-                let mut line = Vec::new();
-                format.print(record, null, &mut line);
-                out.bytes(&line)
-            }
-        }
-    }
-}
-
 async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
-    let style = Style::new(args);
-    let mut printed = 0;
-    let reading = read(args, &plan, &style, &mut printed);
+    let mut printer = Printer::new(args, plan.count);
+    let mut member = None;
+    let reading = Box::pin(read(args, &plan, &mut printer, &mut member));
     let in_time = match plan.timeout {
         None => Some(reading.await),
         Some(timeout) => tokio::time::timeout(timeout, reading).await.ok(),
     };
+    let flushed = printer.flush();
+    let closed = match member {
+        Some(member) => {
+            let is_printed = flushed.is_ok() && !matches!(in_time, Some(Err(_)));
+            Box::pin(member.close(is_printed)).await
+        }
+        None => Ok(()),
+    };
+    flushed.and(closed)?;
+    let printed = printer.printed;
     match in_time {
         Some(Err(failure)) => Err(failure),
-        Some(Ok(())) => enough(&plan, printed, "before the end of the topic"),
-        // Whoever follows for a while gets what they asked for.
+        Some(Ok(end)) => enough(&plan, printed, end),
+        // Following for a limited time is complete when the time is over.
         None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
         None => {
             let timeout = plan.timeout.unwrap_or_default();
@@ -284,75 +301,97 @@ fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     }
 }
 
-async fn read(args: &ArgMatches, plan: &Plan, style: &Style, printed: &mut u64) -> Outcome {
-    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
+/// Returns what ended the reading, for the message about too few records. The caller closes `member`.
+async fn read(
+    args: &ArgMatches,
+    plan: &Plan,
+    printer: &mut Printer,
+    member: &mut Option<Member>,
+) -> Result<&'static str, Failure> {
+    const END: &str = "before the end of the topic";
+    let topics = args.get_many::<String>("TOPIC").into_iter().flatten();
+    let mut topics: Vec<String> = topics.cloned().collect();
+    topics.sort();
+    topics.dedup();
     let client = cluster::connect(args).await?;
-    let chosen: Vec<i32> = args
-        .get_many("partition")
-        .into_iter()
-        .flatten()
-        .copied()
-        .collect();
-    let ranges = ranges(&client, topic, &chosen, plan).await?;
+    let mut selected = Vec::new();
+    for topic in &topics {
+        let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
+        selected.push((topic.clone(), ids));
+    }
     let options = FetcherOptions {
         isolation: *args.get_one("isolation-level").expect("clap has a default"),
         ..FetcherOptions::default()
     };
-    let mut fetcher = Fetcher::open(client, &ranges, options)
-        .await
-        .map_err(explain)?;
-    let mut out = Output::new();
-    while plan.count.is_none_or(|count| *printed < count) {
-        let next = tokio::select! {
+    if let Some(group) = args.get_one::<String>("group") {
+        let signals = Signals::install()?;
+        let member = member.insert(Member::new(client, group, topics, plan, options));
+        return tokio::select! {
             biased;
-            next = fetcher.next() => next,
-            // Nothing is there at once, so what was printed is shown before waiting.
-            () = ready(()) => {
-                out.flush()?;
-                fetcher.next().await
-            }
+            () = signals.wait_for(1) => Ok("before the interruption"),
+            read = member.read(printer) => read.map(|()| END),
         };
-        let Some(record) = next.map_err(explain)? else {
-            break;
-        };
-        style.print(&record, &mut out)?;
-        *printed += 1;
     }
-    out.flush()
+    let ranges = ranges(&client, selected, plan, &options, printer).await?;
+    let fetcher = Fetcher::open(client, &ranges, options).await;
+    let mut fetcher = fetcher.map_err(explain)?;
+    while !printer.is_done() {
+        match printer.next(&mut fetcher).await?.map_err(explain)? {
+            Some(record) => printer.print(&record)?,
+            None => break,
+        }
+    }
+    Ok(END)
 }
 
+/// The ranges to read. With `--last` it prints those records, and only newer ones are left.
 async fn ranges(
     client: &Client,
-    topic: &str,
-    chosen: &[i32],
+    selected: Vec<(String, Vec<PartitionId>)>,
     plan: &Plan,
+    options: &FetcherOptions,
+    printer: &mut Printer,
 ) -> Result<Vec<PartitionRange>, Failure> {
-    let known = client
-        .topic(topic, IfMissing::Fail)
-        .await
-        .map_err(explain)?;
-    let all = known.partitions.keys().copied();
-    let partitions: Vec<PartitionId> = match chosen.is_empty() {
-        true => all.collect(),
-        false => chosen.iter().copied().map(PartitionId::new).collect(),
-    };
-    let missing = |id: &&PartitionId| !known.partitions.contains_key(*id);
-    if let Some(missing) = partitions.iter().find(missing) {
-        let count = known.partitions.len();
-        return Err(Failure::new(
-            ExitCode::Failure,
-            format!(
-                "topic {topic} has no partition {missing}; it has {count} partitions, numbered from 0"
-            ),
-        ));
-    }
-    let range = |partition| PartitionRange {
+    let range = |topic: &str, partition, start| PartitionRange {
         topic: topic.to_owned(),
         partition,
-        start: plan.start,
+        start,
         stop: plan.stop,
     };
-    Ok(partitions.into_iter().map(range).collect())
+    if plan.last.is_none() && plan.before_end.is_none() {
+        let all = selected.iter();
+        let all = all.flat_map(|(topic, ids)| ids.iter().map(move |id| (topic, *id)));
+        return Ok(all
+            .map(|(topic, id)| range(topic, id, plan.start))
+            .collect());
+    }
+    let mut bounds = Vec::new();
+    for (topic, ids) in &selected {
+        let found = partitions::bounds(client, topic, ids, options.isolation).await;
+        let found = found.map_err(explain)?.into_iter();
+        bounds.extend(found.map(|(id, offsets)| (topic.clone(), id, offsets)));
+    }
+    if let Some(count) = plan.last {
+        let newest = last::newest(client, &bounds, count, options).await;
+        for record in newest.map_err(explain)? {
+            printer.print(&record)?;
+        }
+        if plan.stop != Stop::Never {
+            return Ok(Vec::new());
+        }
+    }
+    let ranges = bounds.iter().map(|(topic, id, offsets)| {
+        let start = offsets
+            .end
+            .get()
+            .saturating_sub(plan.before_end.unwrap_or(0));
+        range(
+            topic,
+            *id,
+            Start::Offset(Offset::new(start).max(offsets.start)),
+        )
+    });
+    Ok(ranges.collect())
 }
 
 #[cfg(test)]
@@ -412,13 +451,17 @@ mod tests {
             &["--json", "--show-key"],
             &["--json", "--format", "%v"],
             &["--format", "%z"],
-            &["--offset", "-1"],
+            &["--offset", "first"],
+            &["--last", "1", "--from-beginning"],
+            &["--group", "g", "--partition", "0"],
+            &["--group", ""],
             &["--count", "0"],
             &["--timeout", "5"],
         ] {
             assert!(parse(args).is_err(), "{args:?}");
         }
         assert!(Plan::new(&parse(&["--from", "noon"]).unwrap(), NOW).is_err());
+        assert!(Plan::new(&parse(&["-g", "g", "-o", "-1"]).unwrap(), NOW).is_err());
     }
 
     #[test]

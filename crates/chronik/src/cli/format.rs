@@ -3,8 +3,9 @@
 //! ```text
 //! %t topic   %p partition   %o offset   %T timestamp in ms   %D the same as RFC 3339
 //! %k key     %v value       %h headers as k=v,k=v            %% a percent sign
+//! %s value   %K key size    %V, %S value size                %{NAME} one header
 //! ```
-//! `\n`, `\t`, `\0` and `\\` stand for what they do everywhere. Bytes are printed as they are.
+//! `\n`, `\r`, `\t`, `\0` and `\\` stand for what they do everywhere. Bytes are printed as they are.
 
 use chronik_client::FetchedRecord;
 
@@ -18,6 +19,8 @@ pub(super) struct Format(Vec<Part>);
 enum Part {
     Text(Vec<u8>),
     Field(Field),
+    /// The value of the last header of this name.
+    Header(String),
 }
 
 /// A part of a record.
@@ -30,6 +33,8 @@ pub(super) enum Field {
     Date,
     Key,
     Value,
+    KeySize,
+    ValueSize,
     Headers,
 }
 
@@ -56,25 +61,34 @@ impl Format {
                 plain.push(c);
                 continue;
             }
-            let field = match chars.next() {
+            let part = match chars.next() {
                 Some('%') => {
                     plain.push('%');
                     continue;
                 }
-                Some('t') => Field::Topic,
-                Some('p') => Field::Partition,
-                Some('o') => Field::Offset,
-                Some('T') => Field::Millis,
-                Some('D') => Field::Date,
-                Some('k') => Field::Key,
-                Some('v') => Field::Value,
-                Some('h') => Field::Headers,
+                Some('{') => {
+                    let (name, rest) = (chars.as_str().split_once('}'))
+                        .ok_or("%{ needs a closing }, as in %{trace-id}")?;
+                    chars = rest.chars();
+                    Part::Header(name.to_owned())
+                }
+                Some('t') => Part::Field(Field::Topic),
+                Some('p') => Part::Field(Field::Partition),
+                Some('o') => Part::Field(Field::Offset),
+                Some('T') => Part::Field(Field::Millis),
+                Some('D') => Part::Field(Field::Date),
+                Some('k') => Part::Field(Field::Key),
+                // %s and %S are kcat's, %v and %V are rpk's.
+                Some('v' | 's') => Part::Field(Field::Value),
+                Some('K') => Part::Field(Field::KeySize),
+                Some('V' | 'S') => Part::Field(Field::ValueSize),
+                Some('h') => Part::Field(Field::Headers),
                 Some(other) => return Err(format!("unknown placeholder %{other}; see --help")),
                 None => return Err("trailing %; use %% for a percent sign".to_owned()),
             };
             parts.push(Part::Text(unescape(&plain)?.into_bytes()));
             plain.clear();
-            parts.push(Part::Field(field));
+            parts.push(part);
         }
         parts.push(Part::Text(unescape(&plain)?.into_bytes()));
         parts.retain(|part| *part != Part::Text(Vec::new()));
@@ -87,6 +101,12 @@ impl Format {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
                 Part::Field(field) => field.print(record, null, out),
+                Part::Header(name) => {
+                    let mut headers = record.headers.iter();
+                    let header = headers.rfind(|header| header.key == name.as_bytes());
+                    let value = header.and_then(|header| header.value.as_deref());
+                    out.extend_from_slice(value.unwrap_or(null.as_bytes()));
+                }
             }
         }
     }
@@ -101,6 +121,8 @@ impl Field {
             Self::Offset => text(record.offset.to_string()),
             Self::Millis => text(record.timestamp.as_millis().to_string()),
             Self::Date => text(rfc3339(record.timestamp.as_millis())),
+            Self::KeySize => text(size(record.key.as_deref())),
+            Self::ValueSize => text(size(record.value.as_deref())),
             Self::Key => out.extend_from_slice(record.key.as_deref().unwrap_or(null.as_bytes())),
             Self::Value => {
                 out.extend_from_slice(record.value.as_deref().unwrap_or(null.as_bytes()));
@@ -120,6 +142,11 @@ impl Field {
     }
 }
 
+/// As in Kafka's record format, the size of null is -1.
+fn size(bytes: Option<&[u8]>) -> String {
+    bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.len().to_string())
+}
+
 /// Replaces the escapes of a text.
 pub(super) fn unescape(text: &str) -> Result<String, String> {
     let mut plain = String::new();
@@ -131,6 +158,7 @@ pub(super) fn unescape(text: &str) -> Result<String, String> {
         }
         plain.push(match chars.next() {
             Some('n') => '\n',
+            Some('r') => '\r',
             Some('t') => '\t',
             Some('0') => '\0',
             Some('\\') => '\\',
@@ -182,6 +210,8 @@ mod tests {
         let format = Format::parse(r"%t %p %o %T %D %k:%v [%h] 100%%\t\\\n").unwrap();
         let expected = "t 1 2 0 1970-01-01T00:00:00.000Z null:v [a=b,c=null] 100%\t\\\n";
         assert_eq!(print(&format), expected);
+        let format = Format::parse(r"%s %K %V %S %{a}/%{c}/%{none}\r").unwrap();
+        assert_eq!(print(&format), "v -1 1 1 b/null/null\r");
         assert_eq!(
             print(&Format::tabbed(&[Field::Key, Field::Value])),
             "null\tv\n"
@@ -190,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_format_that_means_nothing_is_refused() {
-        for text in ["%", "%x", "\\x", "a\\", "%v\\"] {
+        for text in ["%", "%x", "%{a", "\\x", "a\\", "%v\\"] {
             assert!(Format::parse(text).is_err(), "{text}");
         }
     }

@@ -7,9 +7,11 @@
 mod environment;
 pub(super) mod file;
 pub(super) mod kafka;
+mod ordinal;
 mod paths;
 pub(super) mod properties;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -107,6 +109,15 @@ pub(super) fn with_flags(
 /// Lays flags over the environment over the file, and reads the cluster's secret. All problems
 /// become one message.
 pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
+    read_with_defaults(file, args, Given::new())
+}
+
+/// As [`read`], with values for the settings that no source has.
+pub(super) fn read_with_defaults(
+    file: Option<&str>,
+    args: &ArgMatches,
+    defaults: Given,
+) -> Result<Configured, Failure> {
     let mut flags = Given::new();
     for pair in args
         .try_get_many::<String>("set")
@@ -120,7 +131,7 @@ pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, 
         flags.push((name.trim().to_owned(), value.to_owned(), Source::Flag));
     }
     flags.extend(from_flags(args));
-    let mut found = read_all(file, flags)?;
+    let mut found = read_all(file, flags, defaults)?;
     logging::directives(found.config.text("chronik.log.level")).map_err(usage)?;
     found.remarks.extend(read_secret(&mut found.config)?);
     Ok(found)
@@ -129,20 +140,34 @@ pub(super) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, 
 /// Applies the environment over a node's file. A command that only queries the node does not need the
 /// cluster secret, and may lack permission to read it.
 pub(super) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
-    Ok(read_all(Some(file), Vec::new())?.config)
+    Ok(read_all(Some(file), Given::new(), Given::new())?.config)
 }
 
-fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
-    let invalid = |why: String| usage(format!("invalid configuration: {why}"));
-    let mut remarks = Vec::new();
+/// The values of the file and the environment by name, without validating them as a whole: a probe
+/// does not know the flags that complete them.
+pub(super) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
+    let mut given = read_file(path)?.given;
+    given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
+    given.sort_by_key(|(.., source)| *source);
+    let values = given.into_iter().map(|(name, value, _)| (name, value));
+    Ok(values.collect())
+}
+
+fn read_file(path: Option<&str>) -> Result<ConfigFile, Failure> {
     let file = path.map(|path| {
         let expanded = paths::expand(path).unwrap_or_else(|_| path.into());
         ConfigFile::read(&expanded).map_err(usage)
     });
+    Ok(file.transpose()?.unwrap_or_default())
+}
+
+fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configured, Failure> {
+    let invalid = |why: String| usage(format!("invalid configuration: {why}"));
+    let mut remarks = Vec::new();
     let ConfigFile {
         mut given,
         is_properties,
-    } = file.transpose()?.unwrap_or_default();
+    } = read_file(path)?;
     let in_file = given.len();
     if is_properties {
         properties::check_pem_values(given.iter().map(|(name, ..)| name)).map_err(invalid)?;
@@ -150,6 +175,7 @@ fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
     }
     given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
     given.extend(flags);
+    ordinal::apply(&mut given, &chronik_io::host_name()).map_err(invalid)?;
     let translation = Translation {
         given,
         purpose: Purpose::Start,
@@ -157,6 +183,11 @@ fn read_all(path: Option<&str>, flags: Given) -> Result<Configured, Failure> {
         remarks: &mut remarks,
     };
     let mut given = translation.run().map_err(invalid)?;
+    for default in defaults {
+        if given.iter().all(|(name, ..)| *name != default.0) {
+            given.push(default);
+        }
+    }
     paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
     let config = resolve(given).map_err(invalid)?;
     for name in config.stray_listener_settings() {
@@ -217,7 +248,11 @@ pub(super) fn from_flags(args: &ArgMatches) -> Given {
         if let Ok(Some(values)) = args.try_get_many::<String>(setting.name) {
             let repeatable = matches!(
                 setting.name,
-                "listeners" | "advertised.listeners" | "chronik.voters" | "chronik.join"
+                "listeners"
+                    | "advertised.listeners"
+                    | "chronik.voters"
+                    | "chronik.join"
+                    | "chronik.create.topics"
             );
             let values: Vec<&str> = values.map(String::as_str).collect();
             let value = if repeatable {

@@ -1,17 +1,16 @@
 //! `chronik group list|describe|reset-offsets|delete`.
 //!
-//! Absent: being a member; `chronik consume` reads without a group.
+//! Absent: being a member, which `chronik consume --group` is.
 
 mod describe;
 mod reset;
 
-use chronik_io::ExitCode;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::json;
 
-use super::output::{Output, table};
-use super::{Failure, Outcome, cluster};
+use super::output::{self, Output, table};
+use super::{Outcome, cluster};
 use cluster::explain;
 
 pub(super) fn command() -> Command {
@@ -36,6 +35,7 @@ pub(super) fn command() -> Command {
                         .required(true)
                         .help("Groups to delete"),
                 )
+                .arg(output::json_flag())
                 .arg(cluster::bootstrap()),
         )
 }
@@ -101,25 +101,18 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    let mut out = Output::new();
-    let mut failures = Vec::new();
+    let mut results = Vec::new();
     for name in names {
-        match client.delete_group(name).await {
-            Ok(()) => out.line(&format!("deleted group {name}"))?,
-            Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => failures.push(format!(
+        let result = client.delete_group(name).await.map_err(|error| match error.code() {
+            Some(ErrorCode::NonEmptyGroup) => format!(
                 "group {name} has active members: stop them first (`chronik group describe {name}` lists them)"
-            )),
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
-                failures.push(missing(name));
-            }
-            Err(error) => failures.push(cluster::words(&error)),
-        }
+            ),
+            Some(ErrorCode::GroupIdNotFound) => missing(name),
+            _ => cluster::words(&error),
+        });
+        results.push((name, result.map(|()| true)));
     }
-    out.flush()?;
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(ExitCode::Failure, failures.join("; "))),
-    }
+    output::deletions(args, "group", &results)
 }
 
 fn missing(group: &str) -> String {

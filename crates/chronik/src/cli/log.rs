@@ -6,8 +6,9 @@ use chronik_io::ExitCode;
 use chronik_io::fs::RealDisk;
 use chronik_log::inspect::{Inspection, inspect};
 use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
 
-use super::output::Output;
+use super::output::{Output, json_flag};
 use super::{Failure, Outcome};
 
 pub(super) fn command() -> Command {
@@ -23,13 +24,15 @@ pub(super) fn command() -> Command {
         .subcommand(
             Command::new("dump")
                 .about("Print one line per record batch, index entry and journal record")
-                .arg(path()),
+                .arg(path())
+                .arg(json_flag().help("Print each line as JSON, with the keys file and entry")),
         )
         .subcommand(
             Command::new("check")
                 .about("Verify checksums and ordering; report the first corrupt byte of each file")
                 .after_help("Exit codes: 0 no corruption found; 3 at least one file is corrupt.")
-                .arg(path()),
+                .arg(path())
+                .arg(json_flag()),
         )
 }
 
@@ -41,11 +44,25 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     };
     let path: &String = args.get_one("PATH").expect("clap requires the path");
     let mut out = Output::new();
-    let inspection = look(Path::new(path), |line| match print {
-        true => out.line(line),
-        false => Ok(()),
+    let (as_json, mut file) = (args.get_flag("json"), String::new());
+    let inspection = look(Path::new(path), |line| match (print, as_json) {
+        (false, _) => Ok(()),
+        (true, false) => out.line(line),
+        // The entries of a file are indented below its name.
+        (true, true) if line.starts_with("  ") => {
+            out.json(&json!({ "file": file, "entry": line.trim_start() }))
+        }
+        (true, true) => {
+            file = line.strip_suffix(':').unwrap_or(line).to_owned();
+            Ok(())
+        }
     })?;
-    if !print {
+    if !print && as_json {
+        let corrupt = inspection.damage.iter().map(|damage| {
+            json!({ "file": damage.path.to_string_lossy(), "position": damage.position, "reason": damage.reason })
+        });
+        out.json(&json!({ "files": inspection.files, "corrupt": corrupt.collect::<Vec<_>>() }))?;
+    } else if !print {
         for damage in &inspection.damage {
             out.line(&damage.to_string())?;
         }

@@ -8,22 +8,38 @@ use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
-use clap::ArgMatches;
+use clap::{Arg, ArgAction, ArgMatches};
 use comfy_table::{CellAlignment, Table, presets};
+use serde_json::json;
 
 use super::{Failure, Outcome};
 
 /// Standard output.
-pub(super) struct Output(BufWriter<Stdout>);
+pub(super) struct Output {
+    writer: BufWriter<Stdout>,
+    /// Whether a closed pipe ends the process at once.
+    exits_when_closed: bool,
+}
 
 impl Output {
     pub(super) fn new() -> Self {
-        Self(BufWriter::with_capacity(1 << 16, io::stdout()))
+        Self {
+            writer: BufWriter::with_capacity(1 << 16, io::stdout()),
+            exits_when_closed: true,
+        }
+    }
+
+    /// For a command that must clean up: a closed pipe is a [`Failure`] with the exit code 0.
+    pub(super) fn with_clean_up() -> Self {
+        Self {
+            exits_when_closed: false,
+            ..Self::new()
+        }
     }
 
     /// Writes bytes as they are.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        check(self.0.write_all(bytes))
+        check(self.writer.write_all(bytes), self.exits_when_closed)
     }
 
     /// Writes a line, or several. Other control characters are escaped.
@@ -42,7 +58,48 @@ impl Output {
 
     /// Makes everything so far visible.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        check(self.0.flush())
+        check(self.writer.flush(), self.exits_when_closed)
+    }
+}
+
+/// The flag that [`result`] reads.
+pub(super) fn json_flag() -> Arg {
+    Arg::new("json")
+        .long("json")
+        .action(ArgAction::SetTrue)
+        .help("Print one line of JSON")
+}
+
+/// Prints the result of deleting each of several topics or groups, and fails if one failed. `Ok(false)`
+/// is one that did not exist.
+pub(super) fn deletions(
+    args: &ArgMatches,
+    kind: &str,
+    results: &[(&String, Result<bool, String>)],
+) -> Outcome {
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        let rows = results.iter().map(|(name, result)| {
+            json!({ kind: name, "deleted": *result == Ok(true), "error": result.as_ref().err() })
+        });
+        out.json(&rows.collect::<Vec<_>>())?;
+    } else {
+        for (name, result) in results {
+            match result {
+                Ok(true) => out.line(&format!("deleted {kind} {name}"))?,
+                Ok(false) => out.line(&format!("{kind} {name} does not exist"))?,
+                Err(_) => {}
+            }
+        }
+    }
+    out.flush()?;
+    let failures = results
+        .iter()
+        .filter_map(|(_, result)| result.clone().err());
+    let failures: Vec<String> = failures.collect();
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(ExitCode::Failure, failures.join("; "))),
     }
 }
 
@@ -54,6 +111,18 @@ pub(super) fn result(args: &ArgMatches, json: &serde_json::Value, text: &str) ->
         false => out.line(text)?,
     }
     out.flush()
+}
+
+/// As [`result`], with a line for each warning, or the key `warnings`.
+pub(super) fn result_with_warnings(
+    args: &ArgMatches,
+    mut json: serde_json::Value,
+    text: &str,
+    warnings: &[String],
+) -> Outcome {
+    json["warnings"] = json!(warnings);
+    let lines = std::iter::once(text).chain(warnings.iter().map(String::as_str));
+    result(args, &json, &lines.collect::<Vec<_>>().join("\n"))
 }
 
 /// Writes to standard error. If that is closed, there is nowhere left to report it.
@@ -86,11 +155,13 @@ fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
     Cow::Owned(escaped)
 }
 
-fn check(written: io::Result<()>) -> Result<(), Failure> {
+fn check(written: io::Result<()>, exits_when_closed: bool) -> Result<(), Failure> {
     match written {
         Ok(()) => Ok(()),
-        // Whoever read this has what they wanted. Nothing here has to be cleaned up.
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => match exits_when_closed {
+            true => std::process::exit(0),
+            false => Err(Failure::new(ExitCode::Success, "standard output is closed")),
+        },
         Err(error) => Err(Failure::new(
             ExitCode::Failure,
             format!("cannot write to standard output: {error}"),

@@ -48,6 +48,7 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("key-separator")
                 .long("key-separator")
+                .short('K')
                 .value_name("TEXT")
                 .value_parser(|text: &str| unescape(text))
                 .conflicts_with_all(["json", "file"])
@@ -56,6 +57,7 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("key")
                 .long("key")
+                .short('k')
                 .value_name("TEXT")
                 .conflicts_with_all(["json", "key-separator"])
                 .help("Key for all records"),
@@ -63,6 +65,7 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("partition")
                 .long("partition")
+                .short('p')
                 .value_name("N")
                 .value_parser(value_parser!(i32).range(0..))
                 .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread over the partitions]"),
@@ -70,6 +73,7 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("compression")
                 .long("compression")
+                .short('z')
                 .value_name("CODEC")
                 .default_value("none")
                 .value_parser(["none", "gzip", "snappy", "lz4", "zstd"])
@@ -107,6 +111,7 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("header")
                 .long("header")
+                .short('H')
                 .value_name("NAME=VALUE")
                 .action(ArgAction::Append)
                 .value_parser(parse_header)

@@ -8,7 +8,7 @@ use super::connection::profiles::Profiles;
 use super::connection::settings::{self, PASSWORD, Settings, USERNAME};
 use super::connection::{sasl, secret};
 use super::load_test::{flag, value};
-use super::output::{Output, table};
+use super::output::{self, Output, json_flag, table};
 use super::{Outcome, cluster};
 
 const NOTES: &str = "\
@@ -31,6 +31,7 @@ pub(super) fn command() -> Command {
                     name(),
                     flag("use", "Make it the default profile"),
                     flag("save-password", "Save the password itself, from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
+                    json_flag(),
                 ])
                 .args(options.map(|option| option.env(None::<&str>))),
             Command::new("use")
@@ -38,11 +39,12 @@ pub(super) fn command() -> Command {
                 .args([
                     name().required(false).required_unless_present("none"),
                     flag("none", "Have no default profile").conflicts_with("NAME"),
+                    json_flag(),
                 ]),
             Command::new("list")
                 .about("List the profiles and their settings, without passwords")
                 .arg(flag("json", "Print one line of JSON instead of a table")),
-            Command::new("delete").about("Delete a profile").arg(name()),
+            Command::new("delete").about("Delete a profile").args([name(), json_flag()]),
         ])
 }
 
@@ -77,9 +79,9 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         _ => unreachable!("clap requires one of the subcommands"),
     };
     file.save()?;
-    let mut out = Output::new();
-    out.line(&text)?;
-    out.flush()
+    let (_, args) = args.subcommand().expect("clap requires a subcommand");
+    let json = json!({ "profile": args.get_one::<String>("NAME"), "default": file.default });
+    output::result(args, &json, &text)
 }
 
 fn set(profile: &mut Settings, args: &ArgMatches) -> Outcome {

@@ -115,6 +115,9 @@ fn row(arg: &Arg) -> String {
         text => format!("`{text}`"),
     };
     let mut name = code(&arg.to_string());
+    if let Some(short) = arg.get_short() {
+        name = format!("`-{short}`, {name}");
+    }
     for alias in arg.get_all_aliases().unwrap_or_default() {
         name += &format!(" (alias `--{alias}`)");
     }
@@ -159,4 +162,13 @@ fn description(arg: &Arg) -> (String, Option<String>) {
 #[test]
 fn the_reference_page_lists_every_command_and_flag() {
     expect_test::expect_file!["../../../../docs/cli.md"].assert_eq(&page());
+}
+
+#[test]
+fn every_command_has_json_unless_it_writes_a_script_or_a_page() {
+    let root = super::command();
+    let mut commands = leaves(&root, "chronik");
+    commands.retain(|(_, command)| command.get_arguments().all(|arg| arg.get_id() != "json"));
+    let names: Vec<_> = commands.iter().map(|(path, _)| path.as_str()).collect();
+    assert_eq!(names, ["chronik completions", "chronik man"]);
 }

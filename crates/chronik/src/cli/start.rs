@@ -1,14 +1,19 @@
 //! `chronik start`: runs a node until it is told to stop.
 
+mod summary;
+
 use std::sync::Arc;
 
 use chronik_io::{Env, ExitCode};
-use chronik_server::settings::NodeConfig;
+use chronik_server::settings::{NodeConfig, Source};
 use chronik_server::{Node, StartError};
 use clap::{ArgMatches, Command};
+use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::given::{self, Configured, with_settings};
+use self::summary::Summary;
+use super::given::{self, Configured, Given, with_settings};
+use super::load_test::flag;
 use super::{Failure, Outcome};
 use crate::{logging, os};
 
@@ -19,15 +24,35 @@ pub(super) fn command() -> Command {
             "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration file, defaults. \
              `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
-        .arg(given::file_option());
+        .arg(given::file_option())
+        .arg(flag(
+            "dev",
+            "For development and tests: use a temporary data directory unless one is set, let consumer groups start without a delay, and print the addresses when ready",
+        ))
+        .arg(flag(
+            "json",
+            "When ready, print the addresses as one line of JSON to standard output",
+        ));
     with_settings(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let file = args.get_one::<String>("config").map(String::as_str);
+    let defaults = match args.get_flag("dev") {
+        true => development_defaults(),
+        false => Given::new(),
+    };
     let Configured {
-        config, remarks, ..
-    } = given::read(file, args)?;
+        mut config,
+        remarks,
+        ..
+    } = given::read_with_defaults(file, args, defaults)?;
+    // The directory is deleted when this is dropped, after the node has stopped.
+    let temporary = match args.get_flag("dev") && config.given("log.dirs").is_none() {
+        true => Some(use_temporary_directory(&mut config)?),
+        false => None,
+    };
+    let summary = Summary::new(args, &config, temporary.is_some());
     let levels = logging::init(
         config.text("chronik.log.level"),
         config.text("chronik.log.format"),
@@ -51,14 +76,32 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 format!("cannot start the worker threads: {e}"),
             )
         })?;
-    let outcome = runtime.block_on(serve(config, Arc::new(levels)));
+    let outcome = runtime.block_on(serve(config, Arc::new(levels), &summary));
     chronik_io::panic::uninstall();
     // Whatever still runs holds nothing that must be written: shutdown has done that.
     runtime.shutdown_background();
     outcome
 }
 
-async fn serve(config: NodeConfig, levels: Arc<logging::Levels>) -> Outcome {
+fn development_defaults() -> Given {
+    let name = "group.initial.rebalance.delay.ms";
+    vec![(name.to_owned(), "0".to_owned(), Source::Flag)]
+}
+
+fn use_temporary_directory(config: &mut NodeConfig) -> Result<TempDir, Failure> {
+    let dir = TempDir::with_prefix("chronik-dev-").map_err(|error| {
+        let text = format!(
+            "cannot create a temporary data directory: {error}; set TMPDIR, or pass --data-dir DIR"
+        );
+        Failure::new(ExitCode::DataDirectory, text)
+    })?;
+    config.data_dir = dir.path().join("data");
+    let value = (config.data_dir.display().to_string(), Source::Flag);
+    config.values.insert("log.dirs".to_owned(), value);
+    Ok(dir)
+}
+
+async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summary) -> Outcome {
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
@@ -80,7 +123,10 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>) -> Outcome {
     })?;
     let watchdog = os::Watchdog::from_environment();
     tokio::select! {
-        () = node.until_ready() => os::notify("READY=1"),
+        () = node.until_ready() => {
+            os::notify("READY=1");
+            summary.print(&node);
+        }
         _ = terminate.recv() => return stop(node, &levels, terminate, interrupt).await,
         _ = interrupt.recv() => return stop(node, &levels, terminate, interrupt).await,
     }

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use chronik_io::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
+use serde_json::json;
 
 use self::authority::Authority;
 use super::given::kafka::items;
-use super::output::Output;
+use super::output;
 use super::{Failure, Outcome};
 
 const CA: &str = "ca.pem";
@@ -43,7 +44,8 @@ pub(super) fn command() -> Command {
         .arg(repeated("client").value_name("NAME").value_delimiter(',')
             .help("A client certificate for the principal User:CN=NAME; repeatable"))
         .arg(Arg::new("days").long("days").value_name("DAYS").value_parser(value_parser!(u32).range(1..=3650)).default_value("825")
-            .help("Validity of node and client certificates; the CA is valid for ten years"));
+            .help("Validity of node and client certificates; the CA is valid for ten years"))
+        .arg(output::json_flag());
     Command::new("tls")
         .about("Create TLS certificates")
         .subcommand_required(true)
@@ -58,9 +60,11 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     let dir = std::path::absolute(dir).map_err(|error| usage(format!("--dir: {error}")))?;
     let files = plan(&dir, args).map_err(usage)?;
     write_all(&dir, &files).map_err(|text| Failure::new(ExitCode::Failure, text))?;
-    let mut out = Output::new();
-    out.bytes(report(&dir, &files).as_bytes())?;
-    out.flush()
+    let created = files.iter().map(|file| {
+        json!({ "path": file.path.to_string_lossy(), "secret": file.is_secret, "purpose": file.purpose })
+    });
+    let json = json!({ "files": created.collect::<Vec<_>>() });
+    output::result(args, &json, report(&dir, &files).trim_end())
 }
 
 /// Makes all files in memory, so that a refusal leaves none behind.

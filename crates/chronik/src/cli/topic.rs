@@ -1,25 +1,25 @@
-//! `chronik topic create|list|describe|alter|delete`.
+//! `chronik topic create|list|describe|alter|trim|delete`.
 //!
 //! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
 
 mod describe;
+mod trim;
 
 use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
-use chronik_io::ExitCode;
 use chronik_server::settings::Scope;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::config::remarks;
-use super::output::{Output, table};
-use super::{Failure, Outcome, cluster};
+use super::output::{self, Output, table};
+use super::{Outcome, cluster};
 use cluster::explain;
 use cluster::operate::{self, Mode};
 
 pub(super) fn command() -> Command {
     Command::new("topic")
-        .about("Create, list, describe, alter and delete topics")
+        .about("Create, list, describe, alter, trim and delete topics")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(create_command())
@@ -45,6 +45,7 @@ pub(super) fn command() -> Command {
                 .arg(cluster::bootstrap()),
         )
         .subcommand(alter_command())
+        .subcommand(trim::command())
         .subcommand(
             Command::new("delete")
                 .about("Delete topics and all their records")
@@ -57,6 +58,7 @@ pub(super) fn command() -> Command {
                     "force",
                     "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
                 ))
+                .arg(output::json_flag())
                 .arg(cluster::bootstrap()),
         )
 }
@@ -74,6 +76,7 @@ fn create_command() -> Command {
         .arg(
             Arg::new("replication-factor")
                 .long("replication-factor")
+                .short('r')
                 .value_name("N")
                 .value_parser(value_parser!(i16).range(1..))
                 .help("Number of replicas of each partition [default: the broker's default.replication.factor; if unset, the number of brokers, up to 3]"),
@@ -83,6 +86,7 @@ fn create_command() -> Command {
             "if-not-exists",
             "Do not fail if the topic already exists",
         ))
+        .arg(output::json_flag())
         .arg(cluster::bootstrap())
 }
 
@@ -90,7 +94,6 @@ fn alter_command() -> Command {
     // A refused change of the replication factor must not leave another change behind.
     const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
     let move_options = operate::move_options().into_iter();
-    let move_options = move_options.chain([operate::json_flag()]);
     Command::new("alter")
         .about("Add partitions to a topic, or change its settings or its replication factor")
         .arg(Arg::new("NAME").required(true).help("Topic name"))
@@ -108,12 +111,14 @@ fn alter_command() -> Command {
         .arg(
             Arg::new("replication-factor")
                 .long("replication-factor")
+                .short('r')
                 .value_name("N")
                 .value_parser(value_parser!(i16).range(1..))
                 .conflicts_with_all(OTHER_CHANGES)
-                .help("New number of replicas of each partition; the options below apply only to this change"),
+                .help("New number of replicas of each partition; --dry-run, --wait and --timeout apply only to this change"),
         )
         .args(move_options.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
+        .arg(output::json_flag())
         .group(
             ArgGroup::new("change")
                 .args(OTHER_CHANGES)
@@ -138,6 +143,7 @@ fn json_flag() -> Arg {
 fn partitions_arg(help: &'static str) -> Arg {
     Arg::new("partitions")
         .long("partitions")
+        .short('p')
         .value_name("N")
         .value_parser(value_parser!(i32).range(1..))
         .help(help)
@@ -146,6 +152,7 @@ fn partitions_arg(help: &'static str) -> Arg {
 fn config_arg() -> Arg {
     Arg::new("config")
         .long("config")
+        .short('c')
         .value_name("NAME=VALUE")
         .action(ArgAction::Append)
         .value_parser(parse_config)
@@ -170,6 +177,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         Some(("list", args)) => cluster::run(list(args)),
         Some(("describe", args)) => cluster::run(describe::run(args)),
         Some(("alter", args)) => cluster::run(alter(args)),
+        Some(("trim", args)) => trim::run(args),
         Some(("delete", args)) => cluster::run(delete(args)),
         _ => unreachable!("clap requires one of the subcommands"),
     }
@@ -193,31 +201,34 @@ async fn create(args: &ArgMatches) -> Outcome {
         configs: configs(args),
     };
     let client = cluster::connect(args).await?;
-    let mut out = Output::new();
-    match client.create_topic(&topic).await {
-        Ok(created) => {
-            let known = created.partitions.zip(created.replication_factor);
-            let details = known.map_or_else(String::new, |(partitions, replicas)| {
-                format!(": partitions {partitions}, replication factor {replicas}")
-            });
-            out.line(&format!("created topic {}{details}", topic.name))?;
-            let configs = topic.configs.iter().cloned();
-            let set: Vec<_> = configs
-                .map(|(name, value)| ConfigChange::Set(name, value))
-                .collect();
-            for remark in remarks(Scope::Topic, &set) {
-                out.line(&remark)?;
-            }
-        }
+    let name = &topic.name;
+    let created = match client.create_topic(&topic).await {
+        Ok(created) => created,
         Err(error)
             if error.code() == Some(ErrorCode::TopicAlreadyExists)
                 && args.get_flag("if-not-exists") =>
         {
-            out.line(&format!("topic {} already exists", topic.name))?;
+            let json = json!({ "topic": name, "created": false, "warnings": [] });
+            return output::result(args, &json, &format!("topic {name} already exists"));
         }
         Err(error) => return Err(explain(error)),
-    }
-    out.flush()
+    };
+    let known = created.partitions.zip(created.replication_factor);
+    let details = known.map_or_else(String::new, |(partitions, replicas)| {
+        format!(": partitions {partitions}, replication factor {replicas}")
+    });
+    let configs = topic.configs.iter().cloned();
+    let set: Vec<_> = configs
+        .map(|(name, value)| ConfigChange::Set(name, value))
+        .collect();
+    let json = json!({
+        "topic": name,
+        "created": true,
+        "partitions": created.partitions,
+        "replication_factor": created.replication_factor,
+    });
+    let text = format!("created topic {name}{details}");
+    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &set))
 }
 
 async fn list(args: &ArgMatches) -> Outcome {
@@ -300,12 +311,9 @@ async fn alter(args: &ArgMatches) -> Outcome {
             .await
             .map_err(explain)?;
     }
-    let mut out = Output::new();
-    out.line(&format!("altered topic {topic}"))?;
-    for remark in remarks(Scope::Topic, &changes) {
-        out.line(&remark)?;
-    }
-    out.flush()
+    let json = json!({ "topic": topic, "altered": true });
+    let text = format!("altered topic {topic}");
+    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &changes))
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {
@@ -313,25 +321,17 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    let mut out = Output::new();
-    let mut failures = Vec::new();
+    let mut results = Vec::new();
     for name in names {
-        if let Some(lost) = lost_with(name).filter(|_| !args.get_flag("force")) {
-            failures.push(format!(
+        let result = match lost_with(name).filter(|_| !args.get_flag("force")) {
+            Some(lost) => Err(format!(
                 "topic {name} is an internal topic: deleting it loses {lost}; pass --force to delete it anyway"
-            ));
-            continue;
-        }
-        match delete_one(&client, name, args.get_flag("if-exists")).await {
-            Ok(what) => out.line(&what)?,
-            Err(failure) => failures.push(failure),
-        }
+            )),
+            None => delete_one(&client, name, args.get_flag("if-exists")).await,
+        };
+        results.push((name, result));
     }
-    out.flush()?;
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(ExitCode::Failure, failures.join("; "))),
-    }
+    output::deletions(args, "topic", &results)
 }
 
 /// What an internal topic holds; `None` for all others.
@@ -344,16 +344,18 @@ fn lost_with(topic: &str) -> Option<&'static str> {
     }
 }
 
-async fn delete_one(client: &Client, name: &str, if_exists: bool) -> Result<String, String> {
+/// Returns whether the topic existed.
+async fn delete_one(client: &Client, name: &str, if_exists: bool) -> Result<bool, String> {
     match client.delete_topic(name).await {
-        Ok(()) => Ok(format!("deleted topic {name}")),
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => match if_exists {
-            true => Ok(format!("topic {name} does not exist")),
-            false => Err(format!(
-                "topic {name} does not exist; pass --if-exists to ignore this"
-            )),
-        },
-        Err(error) => Err(cluster::words(&error)),
+        Ok(()) => Ok(true),
+        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+            Err(cluster::words(&error))
+        }
+        Err(_) if if_exists => Ok(false),
+        Err(error) => {
+            let missing = cluster::explain_existing(client, &error).await.message;
+            Err(format!("{missing}; pass --if-exists to ignore this"))
+        }
     }
 }
 

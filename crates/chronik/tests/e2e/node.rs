@@ -1,9 +1,10 @@
 //! The test kit's node, with the binary under test and with errors as panics.
 
 use std::borrow::Borrow;
+use std::io::Write as _;
 use std::ops::Deref;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use chronik_testkit::{Launcher, Metrics, Node as Process, Signal};
@@ -78,6 +79,23 @@ impl<P: Borrow<Process>> Node<P> {
             .unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8(text).unwrap())
+    }
+
+    /// As [`Self::command`] for words separated by spaces, with this standard input. The command must
+    /// succeed; returns its standard output.
+    #[track_caller]
+    pub(crate) fn run(&self, line: &str, input: &str) -> String {
+        let mut command = Command::new(BINARY);
+        command.args(line.split(' ')).args(["-b", &self.kafka]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        let mut stdin = child.stdin.take().unwrap();
+        stdin.write_all(input.as_bytes()).unwrap();
+        drop(stdin);
+        let output = child.wait_with_output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{line}: {error}");
+        String::from_utf8(output.stdout).unwrap()
     }
 
     /// The peak resident memory of the process, in KiB.

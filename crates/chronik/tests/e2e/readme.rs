@@ -2,23 +2,21 @@
 
 use std::process::Command;
 
-use crate::node::{Node, data_dir};
+use crate::node::{BINARY, Node, data_dir};
 
 #[test]
 fn readmes_commands_work_as_written() {
     let readme =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).unwrap();
-    let prefix = "cargo run --release --";
-    let commands: Vec<&str> = readme
-        .lines()
-        .filter(|line| line.contains(prefix) && !line.ends_with(" start"))
-        .collect();
+    let is_command = |line: &&str| line.starts_with("chronik ") || line.contains("| chronik ");
+    let commands = readme.lines().filter(is_command);
+    let commands: Vec<&str> = commands.filter(|line| !line.contains(" start")).collect();
     assert_eq!(commands.len(), 3, "{commands:?}");
     let dir = data_dir();
     let node = Node::start(dir.path());
     let mut last = String::new();
     for command in commands {
-        let script = command.replace(prefix, env!("CARGO_BIN_EXE_chronik"));
+        let script = command.replace("chronik ", &format!("{BINARY} "));
         let output = Command::new("sh")
             .args(["-c", &script])
             .env("CHRONIK_BOOTSTRAP", &node.kafka)

@@ -21,6 +21,7 @@ const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, se
 pub(super) fn bootstrap() -> Arg {
     Arg::new("bootstrap")
         .long("bootstrap")
+        .short('b')
         .alias("bootstrap-server")
         .value_name("HOST:PORT,...")
         .env("CHRONIK_BOOTSTRAP")

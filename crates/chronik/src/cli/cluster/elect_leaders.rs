@@ -102,13 +102,7 @@ async fn chosen(
 ) -> Result<(String, Vec<PartitionId>), Failure> {
     let partitions = match args.get_one::<i32>("partition") {
         Some(partition) => vec![PartitionId::new(*partition)],
-        None => {
-            let known = client
-                .topic(topic, IfMissing::Fail)
-                .await
-                .map_err(explain)?;
-            known.partitions.into_keys().collect()
-        }
+        None => super::super::partitions::select(client, topic, &[]).await?,
     };
     Ok((topic.to_owned(), partitions))
 }

@@ -9,7 +9,7 @@ use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use super::super::output::{Output, table};
+use super::super::output::{self, Output, table};
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
 
@@ -44,6 +44,7 @@ pub(super) fn set_command() -> Command {
             .value_parser(parse_config)
             .help("Settings and their new values"),
     )
+    .arg(output::json_flag())
     .arg(cluster::bootstrap())
 }
 
@@ -56,6 +57,7 @@ pub(super) fn unset_command() -> Command {
                 .required(true)
                 .help("Settings to remove"),
         )
+        .arg(output::json_flag())
         .arg(cluster::bootstrap())
 }
 
@@ -175,12 +177,13 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     if let Err(error) = client.alter_configs(&target, &changes).await {
         return Err(cluster::explain_existing(&client, &error).await);
     }
-    let mut out = Output::new();
-    out.line(&format!("updated the settings of {target}"))?;
-    for remark in remarks(scope(&target), &changes) {
-        out.line(&remark)?;
-    }
-    out.flush()
+    let changed = changes.iter().map(|change| {
+        let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
+        name
+    });
+    let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
+    let text = format!("updated the settings of {target}");
+    output::result_with_warnings(args, json, &text, &remarks(scope(&target), &changes))
 }
 
 /// A line for each value that was set and does nothing.

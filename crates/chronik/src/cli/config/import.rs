@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};
 use super::super::given::{self, Given, file, properties};
-use super::super::output::{Output, note};
+use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
 /// What a cluster needs and Kafka's file may not say.
@@ -31,7 +31,8 @@ pub(super) fn command() -> Command {
         .after_help("Prints the TOML to standard output, and every skipped or renamed setting to standard error. \
              Fails with exit code 2 if the result would not start, or would lose the node's cluster; the flags add what Kafka's file lacks.\n\
              Example: chronik config import server.properties > chronik.toml")
-        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"));
+        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
+        .arg(json_flag());
     given::with_flags(command, FLAGS.into_iter().filter_map(Setting::by_name))
 }
 
@@ -51,10 +52,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             "listeners: not set; unlike Kafka, the default listens on loopback only".to_owned(),
         );
     }
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        out.json(&serde_json::json!({ "toml": toml, "warnings": remarks }))?;
+        return out.flush();
+    }
     for remark in remarks {
         note(&remark);
     }
-    let mut out = Output::new();
     out.bytes(toml.as_bytes())?;
     out.flush()
 }

@@ -81,6 +81,10 @@ fn kafka_name(suffix: &str) -> String {
     if suffix == "LOG4J_ROOT_LOGLEVEL" {
         return "chronik.log.level".to_owned();
     }
+    // Not of Kafka's own image, but of many compose files.
+    if suffix == "CREATE_TOPICS" {
+        return "chronik.create.topics".to_owned();
+    }
     let name = suffix.to_lowercase().replace('_', ".");
     name.replace("...", "-").replace("..", "_")
 }

@@ -1,0 +1,328 @@
+//! `--group`: consuming as a member of a consumer group.
+//!
+//! ```text
+//! no assignment ─(join, sync, fetch offsets)─► reading ─(every second: flush, commit, heartbeat)
+//! reading ─(rebalance, or the partitions changed)─► no assignment
+//! any state ─(the coordinator moved)─► find it again, and keep the assignment
+//! ```
+//! An offset is committed only after its record has been written to standard output, so a record may
+//! be printed twice, but is never skipped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{
+    Assignor, Client, ClientError, Connection, Fetcher, FetcherOptions, GroupOffsets, IfMissing,
+    Membership, MembershipOptions, PartitionRange, Start, Stop,
+};
+use chronik_protocol::ApiKey;
+use chronik_types::{ErrorCode, IsolationLevel, PartitionId};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::super::cluster::{explain, words};
+use super::super::load_test::failure;
+use super::super::output::note;
+use super::super::{Failure, Outcome, partitions};
+use super::Plan;
+use super::printer::Printer;
+
+/// Short, because the next run waits this long for a member that was killed.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The group leader checks for new partitions after this many heartbeats.
+const HEARTBEATS_PER_REFRESH: u32 = 5;
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// For the last commit, and again for leaving.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Member {
+    client: Client,
+    membership: Membership,
+    start: Start,
+    stop: Stop,
+    options: FetcherOptions,
+    assignment: Option<Assignment>,
+    /// When the current run of failures began.
+    failing_since: Option<Instant>,
+}
+
+struct Assignment {
+    generation: i32,
+    partitions: Vec<(String, PartitionId)>,
+    fetcher: Fetcher,
+    committed: GroupOffsets,
+    /// The partitions of each topic when this member assigned them as the group leader.
+    counts: BTreeMap<String, usize>,
+}
+
+/// Why the member stopped working with its coordinator.
+enum Interrupt {
+    Cluster(ClientError),
+    Output(Failure),
+}
+
+impl From<ClientError> for Interrupt {
+    fn from(error: ClientError) -> Self {
+        Self::Cluster(error)
+    }
+}
+
+impl From<Failure> for Interrupt {
+    fn from(failure: Failure) -> Self {
+        Self::Output(failure)
+    }
+}
+
+impl Member {
+    pub(super) fn new(
+        client: Client,
+        group: &str,
+        topics: Vec<String>,
+        plan: &Plan,
+        options: FetcherOptions,
+    ) -> Self {
+        let membership = MembershipOptions {
+            topics,
+            assignors: vec![Assignor::Range, Assignor::RoundRobin],
+            timeout: SESSION_TIMEOUT,
+        };
+        Self {
+            client,
+            membership: Membership::new(group, membership),
+            start: plan.start,
+            stop: plan.stop,
+            options,
+            assignment: None,
+            failing_since: None,
+        }
+    }
+
+    /// Prints until `--count` or the end is reached. It may be cancelled at any point.
+    pub(super) async fn read(&mut self, printer: &mut Printer) -> Outcome {
+        loop {
+            match self.serve(printer).await {
+                Ok(()) => return Ok(()),
+                Err(Interrupt::Output(failure)) => return Err(failure),
+                Err(Interrupt::Cluster(error)) => self.recover(error)?,
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    fn recover(&mut self, error: ClientError) -> Outcome {
+        match (error.code(), &error) {
+            (Some(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration), _) => {
+                self.assignment = None;
+            }
+            (Some(ErrorCode::UnknownMemberId), _) => {
+                self.assignment = None;
+                self.membership.forget_member_id();
+            }
+            // A rebalance waits for the slowest member, which may take minutes.
+            (_, ClientError::TimedOut { api, .. }) if *api == ApiKey::JoinGroup => {}
+            _ => {
+                let since = *self.failing_since.get_or_insert_with(Instant::now);
+                if !error.is_retriable() || since.elapsed() > self.client.options().patience {
+                    return Err(explain(error));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn serve(&mut self, printer: &mut Printer) -> Result<(), Interrupt> {
+        let coordinator = self.membership.connect(&self.client).await?;
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut heartbeats = 0_u32;
+        while !printer.is_done() {
+            let Some(assignment) = &mut self.assignment else {
+                self.assignment = Some(self.join(&coordinator).await?);
+                continue;
+            };
+            // A member without partitions waits for a rebalance.
+            let has_work = !assignment.partitions.is_empty() || self.stop != Stop::Never;
+            let next = tokio::select! {
+                biased;
+                _ = ticks.tick() => None,
+                next = printer.next(&mut assignment.fetcher), if has_work => Some(next?),
+            };
+            let mut must_rejoin = match next {
+                None => false,
+                Some(Ok(Some(record))) => {
+                    printer.print(&record)?;
+                    continue;
+                }
+                Some(Ok(None)) => break,
+                // Retention has overtaken this member; joining again finds the new start.
+                Some(Err(ClientError::OffsetOutOfRange { .. })) => true,
+                Some(Err(error)) => return Err(error.into()),
+            };
+            printer.flush()?;
+            assignment.commit(&self.membership, &coordinator).await?;
+            (self.membership)
+                .heartbeat(&coordinator, assignment.generation)
+                .await?;
+            self.failing_since = None;
+            heartbeats = heartbeats.wrapping_add(1);
+            if heartbeats.is_multiple_of(HEARTBEATS_PER_REFRESH) {
+                let topics = assignment.counts.keys().map(String::as_str);
+                must_rejoin |= counts(&self.client, topics.collect()).await? != assignment.counts;
+            }
+            if must_rejoin {
+                self.assignment = None;
+            }
+        }
+        Ok(())
+    }
+
+    async fn join(&mut self, coordinator: &Connection) -> Result<Assignment, ClientError> {
+        let generation = self.membership.join(coordinator).await?;
+        let topics = generation.topics_to_assign().into_iter().collect();
+        let counts = counts(&self.client, topics).await?;
+        let own = self
+            .membership
+            .sync(coordinator, &generation, &counts)
+            .await?;
+        let committed = loop {
+            match self.membership.fetch_offsets(coordinator, &own).await {
+                // An open transaction holds an offset. Joining again would rebalance the group.
+                Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {
+                    self.membership
+                        .heartbeat(coordinator, generation.id)
+                        .await?;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+                fetched => break fetched?,
+            }
+        };
+        let partitions: Vec<_> = own.into_iter().collect();
+        let mut ranges = Vec::new();
+        for of_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
+            let ids: Vec<_> = of_topic.iter().map(|(_, id)| *id).collect();
+            ranges.extend(self.ranges(&of_topic[0].0, &ids, &committed).await?);
+        }
+        Ok(Assignment {
+            generation: generation.id,
+            fetcher: Fetcher::open(self.client.clone(), &ranges, self.options.clone()).await?,
+            partitions,
+            committed,
+            counts,
+        })
+    }
+
+    /// Each partition starts at its committed offset, if that is still in the log.
+    async fn ranges(
+        &self,
+        topic: &str,
+        ids: &[PartitionId],
+        committed: &GroupOffsets,
+    ) -> Result<Vec<PartitionRange>, ClientError> {
+        let isolation = IsolationLevel::ReadUncommitted;
+        let bounds = partitions::bounds(&self.client, topic, ids, isolation).await?;
+        let ranges = bounds.into_iter().map(|(partition, log)| {
+            let start = match committed.get(&(topic.to_owned(), partition)) {
+                None => self.start,
+                Some(offset) if (log.start..=log.end).contains(offset) => Start::Offset(*offset),
+                Some(offset) => {
+                    note(&format!(
+                        "the committed offset {offset} is out of range for {topic}-{partition}; continuing at its start, {}",
+                        log.start
+                    ));
+                    Start::Earliest
+                }
+            };
+            PartitionRange {
+                topic: topic.to_owned(),
+                partition,
+                start,
+                stop: self.stop,
+            }
+        });
+        Ok(ranges.collect())
+    }
+
+    /// Commits what has been printed, unless the output failed, and leaves the group.
+    pub(super) async fn close(mut self, is_printed: bool) -> Outcome {
+        let mut outcome = Ok(());
+        if let Some(assignment) = self.assignment.as_mut().filter(|_| is_printed) {
+            let deadline = Instant::now() + CLOSE_TIMEOUT;
+            let commit = async {
+                loop {
+                    let attempt = async {
+                        let coordinator = self.membership.connect(&self.client).await?;
+                        assignment.commit(&self.membership, &coordinator).await
+                    };
+                    match attempt.await {
+                        Err(error) if error.is_retriable() => {}
+                        done => return done.map_err(|error| words(&error)),
+                    }
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+            };
+            let committed = tokio::time::timeout_at(deadline, commit).await;
+            let committed = committed.unwrap_or_else(|_| Err("no response".to_owned()));
+            outcome = committed.map_err(|why| {
+                failure(format!(
+                    "cannot commit the last offsets, so some records will be consumed again: {why}"
+                ))
+            });
+        }
+        if self.membership.member_id().is_some() {
+            // After a failure the session expires by itself.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.leave()).await;
+        }
+        outcome
+    }
+
+    /// Uses new connections, because a cancelled JoinGroup may block the old one.
+    async fn leave(&self) -> Result<(), ClientError> {
+        let cluster = self.client.cluster();
+        let brokers = cluster.brokers.values().map(|broker| broker.addr.clone());
+        let brokers: Vec<_> = brokers.collect();
+        let client = Client::connect_with(&brokers, self.client.options().clone()).await?;
+        let coordinator = self.membership.connect(&client).await?;
+        self.membership.leave(&coordinator).await
+    }
+}
+
+impl Assignment {
+    /// Commits the positions that have changed. The caller has flushed the output.
+    async fn commit(
+        &mut self,
+        membership: &Membership,
+        coordinator: &Connection,
+    ) -> Result<(), ClientError> {
+        let positions = self.partitions.iter().filter_map(|key| {
+            let position = self.fetcher.position(&key.0, key.1)?;
+            (self.committed.get(key) != Some(&position)).then(|| (key.clone(), position))
+        });
+        let changed: GroupOffsets = positions.collect();
+        if !changed.is_empty() {
+            membership
+                .commit(coordinator, self.generation, &changed)
+                .await?;
+            self.committed.extend(changed);
+        }
+        Ok(())
+    }
+}
+
+/// The number of partitions of each topic that exists.
+async fn counts(
+    client: &Client,
+    topics: Vec<&str>,
+) -> Result<BTreeMap<String, usize>, ClientError> {
+    let mut counts = BTreeMap::new();
+    for topic in topics {
+        match client.topic(topic, IfMissing::Fail).await {
+            Ok(known) => {
+                counts.insert(topic.to_owned(), known.partitions.len());
+            }
+            // Another member may subscribe to a topic that does not exist.
+            Err(ClientError::UnknownTopic(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(counts)
+}

@@ -1,0 +1,152 @@
+//! `chronik consume` with several topics, the last records and groups, and `chronik topic trim`.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::node::{BINARY, Node, data_dir, ended};
+
+fn start(dir: &tempfile::TempDir) -> Node {
+    let flags = "--dev --create-topic orders:2 --create-topic payments --set offsets.topic.num.partitions=1";
+    Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>())
+}
+
+/// Produces each value to its partition, with the value as its age in minutes.
+fn produce(node: &Node, topic: &str, records: &[(i32, u32)]) {
+    let lines = records.iter().map(|(partition, age)| {
+        let record =
+            json!({ "partition": partition, "value": age, "timestamp": format!("-{age}m") });
+        record.to_string() + "\n"
+    });
+    node.run(
+        &format!("produce {topic} --json"),
+        &lines.collect::<String>(),
+    );
+}
+
+fn sorted(text: &str) -> String {
+    let mut lines: Vec<_> = text.lines().collect();
+    lines.sort_unstable();
+    lines.join(" ")
+}
+
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap()
+}
+
+#[test]
+fn the_newest_records_of_several_topics_are_printed_and_old_ones_trimmed() {
+    let dir = data_dir();
+    let node = start(&dir);
+    produce(
+        &node,
+        "orders",
+        &[(0, 90), (0, 80), (0, 20), (1, 70), (1, 60)],
+    );
+    produce(&node, "payments", &[(0, 50), (0, 10)]);
+    let run = |line: &str| node.run(line, "");
+    assert_eq!(
+        run("consume orders payments --last 4 -f %t:%v,"),
+        "orders:60,payments:50,orders:20,payments:10,"
+    );
+    assert_eq!(sorted(&run("consume orders -o -1")), "20 60");
+    assert_eq!(run("consume orders -p 0 -o beginning -c 2"), "90\n80\n");
+    node.run("produce payments -K : -H id=7 -z lz4 -p 0", "k:v\n");
+    assert_eq!(run("consume payments --last 1 -f %k/%s/%{id}"), "k/v/7");
+
+    for command in [
+        "consume order",
+        "topic trim order --all",
+        "topic delete order",
+    ] {
+        let (code, text) = node.command(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, Some(1), "{command}");
+        assert!(text.contains("did you mean orders?"), "{text}");
+    }
+    // Partition 1 ends at 2, so partition 0 must not be trimmed either.
+    let (code, text) = node.command(&["topic", "trim", "orders", "-o", "3"]);
+    assert_eq!(code, Some(1), "{text}");
+    run("topic trim orders --all --dry-run");
+    assert_eq!(run("consume orders --last 9"), "90\n80\n70\n60\n20\n");
+    let trimmed = parsed(&run("topic trim orders --before -65m --json"));
+    assert_eq!(
+        trimmed["partitions"][0],
+        json!({ "partition": 0, "previous_start_offset": 0, "start_offset": 2, "end_offset": 3 })
+    );
+    assert_eq!(run("consume orders --last 9"), "60\n20\n");
+    run("topic trim orders --all -p 1");
+    assert_eq!(run("consume orders -o -5"), "20\n");
+    assert_eq!(
+        parsed(&run("topic delete orders gone --if-exists --json")),
+        json!([
+            { "topic": "orders", "deleted": true, "error": null },
+            { "topic": "gone", "deleted": false, "error": null },
+        ])
+    );
+}
+
+/// A member that runs until it is stopped.
+struct Member(Child, Lines<BufReader<ChildStdout>>);
+
+impl Member {
+    fn start(node: &Node) -> Self {
+        let mut command = Command::new(BINARY);
+        command.args([
+            "consume",
+            "orders",
+            "-g",
+            "g",
+            "--timeout",
+            "2m",
+            "-b",
+            &node.kafka,
+        ]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        Self(child, lines)
+    }
+
+    fn next(&mut self) -> String {
+        self.1.next().unwrap().unwrap()
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions() {
+    let dir = data_dir();
+    let node = start(&dir);
+    produce(&node, "orders", &[(0, 90), (0, 80), (0, 70)]);
+    let run = |line: &str| node.run(line, "");
+    assert_eq!(run("consume orders -g g --from-beginning -n 2"), "90\n80\n");
+    assert_eq!(run("consume orders -g g --from-beginning -e"), "70\n");
+
+    let mut members = [Member::start(&node), Member::start(&node)];
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut state = Value::Null;
+    while state["state"] != "Stable" || state["members"].as_array().unwrap().len() != 2 {
+        assert!(Instant::now() < deadline, "{state}");
+        std::thread::sleep(Duration::from_millis(100));
+        state = parsed(node.get("/groups/g").split_once("\r\n\r\n").unwrap().1)["groups"][0].take();
+    }
+    produce(&node, "orders", &[(0, 20), (1, 10)]);
+    let printed: BTreeSet<_> = members.iter_mut().map(Member::next).collect();
+    assert_eq!(printed, ["10", "20"].map(String::from).into());
+    for member in &mut members {
+        kill_process(Pid::from_child(&member.0), Signal::INT).unwrap();
+        assert_eq!(ended(&mut member.0), Some(0));
+    }
+    // Both have committed and left: nothing is printed again, and the group can be deleted.
+    assert_eq!(run("consume orders -g g --from-beginning -e"), "");
+    assert_eq!(parsed(&run("group delete g --json"))[0]["deleted"], true);
+}

@@ -1,0 +1,125 @@
+# Alert rules for Prometheus. They expect one scrape job per cluster, with "chronik" in its name.
+groups:
+  - name: chronik
+    rules:
+      - alert: ChronikNodeDown
+        expr: up{job=~".*chronik.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          description: "Check the process, and whether /metrics needs a login."
+      - alert: ChronikNoController
+        expr: sum by (job) (chronik_active_controller) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers."
+          description: "Start a majority of the voters; `chronik cluster status` names those that are missing."
+      - alert: ChronikPartitionsOffline
+        expr: sum by (job) (chronik_partitions_offline) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+          description: "They can be neither read nor written. `chronik cluster status` names the nodes to start."
+      - alert: ChronikPartitionsUnderMinIsr
+        expr: sum by (job) (chronik_partitions_under_min_isr) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions reject writes with acks=all."
+          description: "`chronik cluster status` names the replicas that are out of sync."
+      - alert: ChronikPartitionsUnderReplicated
+        expr: sum by (job) (chronik_partitions_under_replicated) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica that is out of sync."
+          description: "Clients are not affected yet. `chronik cluster status` gives the reason."
+      - alert: ChronikUncleanLeaderElection
+        expr: sum by (job) (increase(chronik_unclean_leader_elections_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica outside the ISR became leader."
+          description: "Acknowledged records may be lost."
+      - alert: ChronikDiskAlmostFull
+        expr: chronik_disk_available_bytes / (chronik_disk_available_bytes + chronik_log_size_bytes) < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left."
+          description: "Shorten the retention, run `chronik topic trim`, or grow the volume."
+      - alert: ChronikDiskFillingUp
+        expr: predict_linear(chronik_disk_available_bytes[1h], 4 * 3600) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within four hours."
+          description: "A node with a full disk rejects writes."
+      - alert: ChronikRequestsStalled
+        expr: chronik_stall_seconds > 10
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Requests on {{ $labels.instance }} have waited for {{ $value }} s."
+          description: "The node's /readyz says whether they wait for the disk or for memory."
+      - alert: ChronikSlowDiskSync
+        expr: histogram_quantile(0.99, rate(chronik_journal_sync_seconds_bucket[5m])) > 0.25
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 of disk syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          description: "Every acknowledgement waits for a sync. Check the disk."
+      - alert: ChronikMetadataStale
+        expr: chronik_metadata_contact_milliseconds > 30000
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no contact with the controller."
+          description: "Check the network between the nodes."
+      - alert: ChronikCorruptLog
+        expr: chronik_corrupt_ranges > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} corrupt ranges that were not repaired."
+          description: "The node's log names the partitions."
+      - alert: ChronikCompactionFailing
+        expr: chronik_cleaner_uncleanable_partitions > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions."
+          description: "`chronik topic describe` gives the reason."
+      - alert: ChronikOpenFilesHigh
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) chronik_partitions
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+          description: "Raise the service's LimitNOFILE."
+      - alert: ChronikCertificateExpiring
+        expr: (chronik_tls_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanize }} days."
+          description: "Replace its file; the node reloads it."
+      - alert: ChronikCertificateReloadFailed
+        expr: chronik_tls_reload_failed > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its changed certificate."
+          description: "It keeps the previous one. The log event tls_reload_failed has the cause."
+      - alert: ChronikConsumerLagGrowing
+        expr: |
+          sum by (job, group) (chronik_group_lag) > 1000
+            and sum by (job, group) (deriv(chronik_group_lag[10m])) > 0
+            and sum by (job, group) (chronik_group_members) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value }} records behind, and falling further back."
+          description: "`chronik group describe` shows the lag of each partition."
