@@ -8,6 +8,7 @@ mod chaos;
 mod clients;
 mod codegen;
 mod console;
+mod dist;
 mod foreign;
 mod fuzz;
 mod kafka;
@@ -86,6 +87,8 @@ enum Task {
     Accept(accept::Args),
     /// Compare with a real Kafka: CPU per GB and latency, in one interleaved run; writes a page
     Compare(accept::Compare),
+    /// Build the tarball, the Debian package and the container image in target/dist
+    Dist(dist::Args),
     /// Run a real Kafka, the reference for what documents leave open
     Kafka {
         #[command(subcommand)]
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Accept(args) => accept::run_shown(&args),
         Task::Compare(args) => accept::run_compare(&args),
+        Task::Dist(args) => dist::run(&args),
         Task::Kafka { what } => kafka::run(what),
     };
     match result {

@@ -4,7 +4,7 @@ use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
 };
-use crate::{accept, chaos, codegen, console, lint, rdkafka, setup, tidy};
+use crate::{accept, chaos, codegen, console, dist, lint, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -228,6 +228,17 @@ pub(super) const STAGES: &[Stage] = &[
         is_long: true,
         minutes_max: 30,
         run: |run| accept::run_upgrade(&run.log, run.deadline),
+    },
+    Stage {
+        name: "dist",
+        about: "the packages, compose files, chart, alert rules and `cargo install`",
+        after: &[
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
+            "doc", "variants", "accept", "upgrade",
+        ],
+        is_long: true,
+        minutes_max: 45,
+        run: |run| dist::run_stage(&run.log, run.deadline),
     },
 ];
 

@@ -1,0 +1,6 @@
+apiVersion: v2
+name: chronik
+description: An event streaming server compatible with Apache Kafka
+type: application
+version: 0.1.0
+appVersion: 0.1.0
