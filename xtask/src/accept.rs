@@ -14,7 +14,7 @@ use crate::process::{
     PACKAGES, build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end,
     succeeds, tail, target,
 };
-use crate::{foreign, kafka, rdkafka};
+use crate::{kafka, rdkafka};
 use clap::builder::PossibleValuesParser;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -242,13 +242,12 @@ fn runs(
         .arg(binary.unwrap_or_else(|| built(profile, "chronik")))
         .arg("--repository")
         .arg(root())
+        .arg("--installed")
+        .arg(target().join("clients"))
         .arg("--work")
         .arg(target().join("accept").join(work));
     if let Some(program) = librdkafka {
         runs.arg("--librdkafka").arg(program);
-    }
-    if let Some(program) = foreign::go_transactions() {
-        runs.arg("--go-transactions").arg(program);
     }
     // That run chooses its own release of Kafka, or none.
     if name != TRANSACTIONS && kafka::is_there() {

@@ -30,11 +30,6 @@ pub(crate) fn franz() -> Option<PathBuf> {
     Some(places("go").1.join("franz")).filter(|program| program.is_file())
 }
 
-/// The Go program with transactions, once it is built.
-pub(crate) fn go_transactions() -> Option<PathBuf> {
-    Some(places("go").1.join("transactions")).filter(|program| program.is_file())
-}
-
 /// kafkajs and its codecs.
 pub(crate) fn kafkajs(log: &Path) -> Result<(), String> {
     let (sources, folder) = places("kafkajs");

@@ -57,8 +57,8 @@ pub struct Setup {
     pub repository: PathBuf,
     /// The program around librdkafka, where it could be built.
     pub librdkafka: Option<PathBuf>,
-    /// The program built from `tests/clients/go/transactions`.
-    pub go_transactions: Option<PathBuf>,
+    /// The directory in which `cargo xtask setup` installs the third-party clients.
+    pub installed: PathBuf,
     /// The program that prepares a real Kafka, where there is one.
     pub kafka: Option<PathBuf>,
     /// Whether nodes of it take the place of the binary's, to try the runs themselves.

@@ -42,9 +42,9 @@ struct Args {
     /// The program in tests/clients/rdkafka
     #[arg(long, value_name = "PROGRAM")]
     librdkafka: Option<PathBuf>,
-    /// The program in tests/clients/go/transactions
-    #[arg(long, value_name = "PROGRAM")]
-    go_transactions: Option<PathBuf>,
+    /// The directory with the third-party clients
+    #[arg(long, default_value = "target/clients")]
+    installed: PathBuf,
     /// The task runner, where there is a real Kafka that it can prepare
     #[arg(long, value_name = "PROGRAM")]
     kafka: Option<PathBuf>,
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         work: args.work.clone(),
         repository: args.repository.clone(),
         librdkafka: args.librdkafka.clone(),
-        go_transactions: args.go_transactions.clone(),
+        installed: args.installed.clone(),
         kafka: args.kafka.clone(),
         against_kafka: args.against_kafka,
         own_network: args.own_network,

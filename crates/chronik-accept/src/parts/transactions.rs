@@ -21,6 +21,7 @@ pub(super) const NOTES: &str = "\
 The client is franz-go, with the Java client's retry backoff of 100 ms; for protocol 1 it is limited to the
 API versions of Kafka 3.9. A transaction writes 10 records of 1 KiB to three of 12 partitions, which have three
 replicas and `min.insync.replicas=2`. Its latency lasts from the first record to the response to the commit.
+The failover in protocol 1 is measured with librdkafka and its defaults.
 
 Chronik runs with `quorum-fsync`. Three nodes of Kafka run on the same machine with their defaults, so without
 fsync, and are warmed up first. The runs of the two alternate, and the system that is not measured idles.
@@ -57,12 +58,20 @@ async fn start(setup: &Setup, system: System, name: &str) -> Result<Cluster, Fai
     Ok(cluster)
 }
 
-/// The load program with these arguments, against a cluster.
+/// The franz-go program with these arguments, against a cluster.
 fn load(setup: &Setup, cluster: &Cluster, arguments: &str) -> Result<Command, Failure> {
-    let missing = || Failure::new("the Go clients are not built: run `cargo xtask setup`");
-    let mut load = supervised(setup.go_transactions.as_ref().ok_or_else(missing)?);
+    let mut load = installed(setup, "go/transactions")?;
     load.args(arguments.split(' ')).arg(cluster.bootstrap());
     Ok(load)
+}
+
+fn installed(setup: &Setup, program: &str) -> Result<Command, Failure> {
+    let path = setup.installed.join(program);
+    let missing = format!("{} is missing: run `cargo xtask setup`", path.display());
+    match path.is_file() {
+        true => Ok(supervised(path)),
+        false => Err(Failure::new(missing)),
+    }
 }
 
 /// Producers that run one transaction after the other. Their ids are `TOPIC-0` and so on.

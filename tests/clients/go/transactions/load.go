@@ -30,7 +30,7 @@ func commitLoad(args []string) {
 		if protocol == 1 {
 			more = append(more, kgo.MaxVersions(kversion.V3_9_0()))
 		}
-		client := connect(kgo.LogLevelWarn, more...)
+		client := connect(kgo.LogLevelError, more...)
 		done.Go(func() {
 			_, _, err := transact(client, topic, partitions)
 			check(err)

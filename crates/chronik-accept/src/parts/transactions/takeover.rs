@@ -4,13 +4,13 @@
 //! also leads a third of the topic's partitions, and may be the controller.
 
 use std::io::{BufRead, BufReader};
-use std::process::{ChildStdout, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use chronik_client::Connection;
 use chronik_protocol::generated::FindCoordinatorRequest;
 
-use super::{Committed, PARTITIONS, PROTOCOLS, Producers, load, pick, start};
+use super::{Committed, PARTITIONS, PROTOCOLS, Producers, installed, load, pick, start};
 use crate::cluster::{Cluster, NODES, System};
 use crate::latencies::Latencies;
 use crate::load::connect;
@@ -32,14 +32,9 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     cluster.create(TOPIC, PARTITIONS).await?;
     let mut outcome = Outcome::default();
     for protocol in PROTOCOLS {
-        let producers = Producers {
-            protocol,
-            count: 1,
-            pause_ms: 5,
-        };
         let mut times = Vec::new();
         for _ in 0..kills {
-            let mut load = load(setup, &cluster, &producers.arguments(TOPIC, GIVE_UP))?;
+            let mut load = producer(setup, &cluster, protocol)?;
             let child = load.stdout(Stdio::piped()).spawn();
             let mut child = child.map_err(Failure::io("cannot start the load"))?;
             let output = child.stdout.take().expect("it is piped");
@@ -64,6 +59,24 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         );
     }
     Ok(outcome)
+}
+
+/// In the first protocol, franz-go keeps dialling a dead coordinator for AddPartitionsToTxn as long as
+/// Metadata lists that broker. Its users get the second protocol, so librdkafka stands for the first.
+fn producer(setup: &Setup, cluster: &Cluster, protocol: u8) -> Result<Command, Failure> {
+    if protocol == 1 {
+        let mut python = installed(setup, "venv/bin/python")?;
+        python.arg(setup.repository.join("tests/clients/librdkafka/commit.py"));
+        python.args([TOPIC, &PARTITIONS.to_string()]);
+        python.args([GIVE_UP.as_secs().to_string(), cluster.bootstrap()]);
+        return Ok(python);
+    }
+    let producers = Producers {
+        protocol,
+        count: 1,
+        pause_ms: 5,
+    };
+    load(setup, cluster, &producers.arguments(TOPIC, GIVE_UP))
 }
 
 /// Returns the killed node and the time until the next commit.
