@@ -304,8 +304,11 @@ test("a move is shown with its progress", async () => {
   for (let batch = 0; batch < 8; batch++)
     await producer.send({ topic: "single", messages: [{ partition: 0, value: "x".repeat(500_000) }] });
   await cluster.command("topic", "alter", "single", "--replication-factor", "2");
-  await tab.sees("replication-factor");
-  await page.getByText("replication-factor").first().scrollIntoViewIfNeeded();
+  const move = page
+    .getByRole("row")
+    .filter({ hasText: "single-0" })
+    .filter({ hasText: /of 3.8 MiB/ });
+  await move.getByText("Running").scrollIntoViewIfNeeded();
   await tab.shoot("moves");
 });
 

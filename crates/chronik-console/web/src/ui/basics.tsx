@@ -48,9 +48,9 @@ export function Notice({ tone, children }: { tone: Tone } & Children): JSX.Eleme
   );
 }
 
-/** A message of the server, with its `commands` set off. */
+/** A message of the server, with its `chronik` commands set off. */
 export function Message({ text }: { text: string }): JSX.Element {
-  const parts = sentence(text).split("`");
+  const parts = sentence(text).split(/`(chronik [^`]*)`/);
   return <>{parts.map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}</>;
 }
 
@@ -151,6 +151,7 @@ export function Failure({ error, retry }: { error: ApiError; retry: () => void }
           : (titles[error.status] ?? "This could not be loaded")}
       </strong>
       <p>
+        {error.code.endsWith("AUTHORIZATION_FAILED") && "The ACLs do not allow this. "}
         <Message text={error.message} />{" "}
         {error.code === "SECURITY_DISABLED" && "Set authorizer.class.name on every node to use ACLs."}
         {error.code.endsWith("AUTHORIZATION_FAILED") && <a href={href(["why", "denials"])}>See the denied requests</a>}
