@@ -23,6 +23,8 @@ from typing import Any
 from support import Case, artifact, run
 
 GATEWAY = ipaddress.IPv4Address("10.77.0.1")
+# Among those that the OCI runtime specification requires.
+DEVICES = ["/dev/null", "/dev/random", "/dev/urandom"]
 NUMBERS = itertools.count(1)
 
 
@@ -47,6 +49,9 @@ class Engine:
         (self.root / "etc/resolv.conf").write_text(f"nameserver {GATEWAY}\n")
         (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         (self.root / "proc").mkdir()
+        (self.root / "dev").mkdir()
+        for device in DEVICES:
+            (self.root / device.lstrip("/")).touch()
         run("ip", "link", "add", "bridge0", "address", "02:00:00:00:00:01", "type", "bridge")
         case.addCleanup(run, "ip", "link", "delete", "bridge0")
         run("ip", "address", "add", f"{GATEWAY}/24", "dev", "bridge0")
@@ -172,7 +177,7 @@ def enter(spec: dict[str, Any]) -> None:
     socket.sethostname(spec["hostname"])
     for mount in [["--bind", "-o", "ro", root, root], ["-t", "proc", "proc", f"{root}/proc"]]:
         run("mount", *mount)
-    for path, source in spec["mounts"].items():
+    for path, source in (spec["mounts"] | {device: device for device in DEVICES}).items():
         run("mount", "--bind", "-o", "rw", source, root + path)
     os.chroot(root)
     os.chdir(spec["cwd"])
