@@ -22,6 +22,7 @@ mod keys;
 mod redundancy;
 pub(crate) mod schedule;
 mod strangers;
+pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

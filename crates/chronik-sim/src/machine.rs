@@ -16,7 +16,7 @@ use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
 use chronik_raft::SnapshotLimits;
 use chronik_server::settings::{NodeConfig, Source};
 use chronik_server::{Inspector, Node, Voter};
-use chronik_types::{ChronikVersion, NodeId, Timestamp};
+use chronik_types::{ChronikVersion, NodeId, ProducerEpoch, Timestamp};
 use tokio::sync::Notify;
 
 use crate::lying_disk::LyingDisk;
@@ -284,6 +284,8 @@ struct State {
     skew_ms: i64,
     /// Settings beyond those of the plan.
     settings: Vec<(&'static str, &'static str)>,
+    /// The epoch of a new producer id of a transactional producer, unless it is 0.
+    first_epoch: Option<ProducerEpoch>,
     /// That of the present node.
     clock: Option<Clock>,
     inspector: Option<Inspector>,
@@ -310,6 +312,7 @@ impl Host {
                 _ => skew_of(&skew),
             },
             settings: Vec::new(),
+            first_epoch: None,
             clock: None,
             inspector: None,
         };
@@ -366,6 +369,11 @@ impl Host {
     /// The next nodes have this setting too.
     pub(crate) fn set(&self, name: &'static str, value: &'static str) {
         self.state().settings.push((name, value));
+    }
+
+    /// Takes effect at the next start.
+    pub(crate) fn set_first_epoch(&self, epoch: Option<ProducerEpoch>) {
+        self.state().first_epoch = epoch;
     }
 
     /// Its wall clock jumps, and is wrong by this much from now on.
@@ -506,6 +514,9 @@ impl Host {
         config.metadata_snapshots = plan.metadata_snapshots();
         config.open_files_max = Some(plan.settings.open_files_max);
         config.initial_level = plan.initial_level;
+        if let Some(epoch) = self.state().first_epoch {
+            config.transactions.first_epoch = epoch;
+        }
         if plan.machines > 1 {
             let voter = |(id, name): (i32, &&str)| Voter {
                 node_id: NodeId::new(id),

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chronik_verify::Observation;
 use chronik_verify::history::{History, Operation, Outcome};
 
 use crate::event_log::EventLog;
@@ -24,6 +25,23 @@ struct Events {
 }
 
 impl Events {
+    fn note(&mut self, event: impl Display) {
+        let now = self.now();
+        self.log.note(now, event);
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) {
+        match observation {
+            Observation::Operation(entry) => {
+                let described = describe(entry.outcome, &entry.operation);
+                let (process, invoked_ns) = (entry.process.0, entry.invoked_ns);
+                self.note(format_args!("{process} {invoked_ns} {described}"));
+            }
+            Observation::Violation(what) => self.note(format_args!("VIOLATION {what}")),
+            Observation::Note(what) => self.note(what),
+        }
+    }
+
     fn now(&self) -> Duration {
         turmoil::sim_elapsed().unwrap_or(self.now)
     }
@@ -36,8 +54,11 @@ fn lock(events: &Mutex<Events>) -> MutexGuard<'_, Events> {
 impl Default for Recorder {
     fn default() -> Self {
         let events = Arc::new(Mutex::default());
-        let clock = Arc::clone(&events);
-        let history = chronik_verify::Recorder::with_clock(move || lock(&clock).now());
+        let (clock, log) = (Arc::clone(&events), Arc::clone(&events));
+        let history = chronik_verify::Recorder::with_observer(
+            move || lock(&clock).now(),
+            move |observation| lock(&log).observe(observation),
+        );
         Self { history, events }
     }
 }
@@ -48,15 +69,18 @@ impl Recorder {
         lock(&self.events).now = now;
     }
 
+    /// The same recorder, for the clients of `chronik-verify`.
+    pub(crate) fn history(&self) -> chronik_verify::Recorder {
+        self.history.clone()
+    }
+
     /// The beginning of an operation.
     pub(crate) fn stamp(&self) -> u64 {
         self.history.stamp()
     }
 
     pub(crate) fn note(&self, event: impl Display) {
-        let mut events = lock(&self.events);
-        let now = events.now();
-        events.log.note(now, event);
+        lock(&self.events).note(event);
     }
 
     /// How much was noted so far.
@@ -71,7 +95,6 @@ impl Recorder {
 
     /// A promise was broken in a way that the history does not show.
     pub(crate) fn violation(&self, what: impl Display) {
-        self.note(format_args!("VIOLATION {what}"));
         self.history.violation(what);
     }
 
@@ -83,8 +106,6 @@ impl Recorder {
         outcome: Outcome,
         operation: Operation,
     ) {
-        let described = describe(outcome, &operation);
-        self.note(format_args!("{process} {invoked_ns} {described}"));
         self.history.ended(process, invoked_ns, outcome, operation);
     }
 
@@ -114,6 +135,17 @@ fn describe(outcome: Outcome, operation: &Operation) -> String {
     };
     match operation {
         Operation::Produce {
+            at,
+            value,
+            offset,
+            transaction: Some(transaction),
+        } => {
+            format!(
+                "produce {value} to {at} in transaction {} {outcome} {offset:?}",
+                transaction.0
+            )
+        }
+        Operation::Produce {
             at, value, offset, ..
         } => format!("produce {value} to {at} {outcome} {offset:?}"),
         Operation::Poll {
@@ -126,7 +158,33 @@ fn describe(outcome: Outcome, operation: &Operation) -> String {
             format!("poll {at} {sought:?} {outcome} {}", reads.join(" "))
         }
         Operation::LogEnd { at, offset } => format!("end of {at} {outcome} {offset:?}"),
-        Operation::EndTransaction { .. } => "end of a transaction".to_owned(),
+        Operation::EndTransaction {
+            transaction,
+            commit,
+        } => {
+            let request = if *commit { "commit" } else { "abort" };
+            format!("{request} transaction {} {outcome}", transaction.0)
+        }
+        Operation::Transform { input, output, .. } => format!("transform {input} into {output}"),
+        Operation::CommitTxnOffset {
+            transaction,
+            at,
+            offset,
+            ..
+        } => {
+            format!(
+                "send offset {offset} of {at} in transaction {}",
+                transaction.0
+            )
+        }
+        Operation::AwaitStableOffset {
+            at,
+            high_watermark,
+            last_stable_offset,
+        } => {
+            format!("{at} is stable below {last_stable_offset} of {high_watermark}")
+        }
+        Operation::EnableCleanup { at, cleanup } => format!("{at} has {cleanup:?}"),
         Operation::CommitOffset {
             group,
             at,
@@ -135,6 +193,9 @@ fn describe(outcome: Outcome, operation: &Operation) -> String {
             ..
         } => format!("commit {group} {at} {offset} in {generation:?} {outcome}"),
         Operation::FetchOffset {
+            group, at, offset, ..
+        }
+        | Operation::FetchTxnOffset {
             group, at, offset, ..
         } => format!("committed {group} {at} {outcome} {offset:?}"),
         Operation::Own {

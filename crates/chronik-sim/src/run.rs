@@ -54,6 +54,7 @@ impl Report {
         let mut sends = [0; 3];
         let mut reads = 0;
         let mut commits = 0;
+        let mut transactions = [0; 2];
         let mut generations = BTreeSet::new();
         for entry in &self.history.entries {
             match (&entry.operation, entry.outcome) {
@@ -62,6 +63,9 @@ impl Report {
                 (Operation::Produce { .. }, Outcome::Unknown) => sends[2] += 1,
                 (Operation::Poll { .. }, _) => reads += 1,
                 (Operation::CommitOffset { .. }, Outcome::Ok) => commits += 1,
+                (Operation::EndTransaction { commit, .. }, Outcome::Ok) => {
+                    transactions[usize::from(*commit)] += 1;
+                }
                 (
                     Operation::Own {
                         group, generation, ..
@@ -80,12 +84,15 @@ impl Report {
             (false, true) => "keys compacted, ",
             (false, false) => "",
         };
+        let groups = match transactions {
+            [0, 0] => format!("{commits} commits in {} generations", generations.len()),
+            [aborted, committed] => format!("transactions {committed} committed {aborted} aborted"),
+        };
         format!(
-            "log {:016x}, {} virtual ms, {} starts, sends {ok} ok {failed} failed {unknown} unknown, {reads} reads, {commits} commits in {} generations, {}{} snapshots installed, {} violations",
+            "log {:016x}, {} virtual ms, {} starts, sends {ok} ok {failed} failed {unknown} unknown, {reads} reads, {groups}, {}{} snapshots installed, {} violations",
             self.log.hash(),
             self.elapsed.as_millis(),
             self.starts,
-            generations.len(),
             compacted,
             self.snapshots_installed,
             self.violations.len()

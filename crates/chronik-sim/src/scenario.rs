@@ -1,4 +1,4 @@
-//! The choice between the two scenarios that draw their faults from a seed.
+//! The choice between the scenarios that draw their faults from a seed.
 
 use tracing::Level;
 
@@ -12,6 +12,8 @@ pub enum Scenario {
     Node,
     /// [`cluster_scenario`]
     Cluster,
+    /// [`cluster_scenario::transactions`]
+    Transactions,
 }
 
 impl Scenario {
@@ -21,6 +23,7 @@ impl Scenario {
         match self {
             Self::Node => "node",
             Self::Cluster => "cluster",
+            Self::Transactions => "transactions",
         }
     }
 
@@ -30,6 +33,7 @@ impl Scenario {
         match self {
             Self::Node => node_scenario::run(seed, Variant::Honest, level),
             Self::Cluster => cluster_scenario::run(seed, only, level),
+            Self::Transactions => cluster_scenario::transactions::run(seed, only, level),
         }
     }
 }

@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Cluster, Node};
+use crate::Scenario::{Cluster, Node, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -50,6 +50,18 @@ pub const CASES: &[Case] = &[
     case("ack-after-leadership-lost", BrokenVariant::AckAfterLeadershipLost, Cluster, 40),
     case("commit-before-replication", BrokenVariant::CommitBeforeReplication, Cluster, 80),
     case("compaction-drops-last-value", BrokenVariant::CompactionDropsLastValue, Cluster, 20),
+    case("no-verification-guard", BrokenVariant::NoVerificationGuard, Transactions, 20),
+    case("no-partition-verification", BrokenVariant::NoPartitionVerification, Transactions, 40),
+    case("marker-before-prepare-durable", BrokenVariant::MarkerBeforePrepareDurable, Transactions, 120),
+    case("markers-not-resent", BrokenVariant::MarkersNotResent, Transactions, 40),
+    case("offsets-visible-before-marker", BrokenVariant::OffsetsVisibleBeforeMarker, Transactions, 20),
+    case("require-stable-ignored", BrokenVariant::RequireStableIgnored, Transactions, 40),
+    case("read-past-last-stable-offset", BrokenVariant::ReadPastLastStableOffset, Transactions, 20),
+    case("aborts-of-later-segments-ignored", BrokenVariant::AbortsOfLaterSegmentsIgnored, Transactions, 20),
+    case("zombie-not-fenced", BrokenVariant::ZombieNotFenced, Transactions, 20),
+    case("stale-end-txn-accepted", BrokenVariant::StaleEndTxnAccepted, Transactions, 20),
+    case("no-transaction-timeout", BrokenVariant::NoTransactionTimeout, Transactions, 40),
+    case("open-transactions-lost", BrokenVariant::OpenTransactionsLost, Transactions, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | places | I2, I7 | one offset with two values, one value at two offsets |
 //! | polls | I7 | a poll that goes back, or past what others read there |
-//! | reads | I8 | what failed, was aborted or was never sent, and is read |
+//! | reads | I1 | what failed or was never sent, and is read |
 //! | acknowledged | I1 | an acknowledged value that nobody reads |
 //! | send order | I7 | sends of one process in another order |
 //! | log ends | I1 | a log end that goes back, or lies below a known record |
@@ -15,9 +15,10 @@
 //! | stale commits | I9 | a commit in a generation that has ended |
 //! | owners | I10 | a partition with two owners in a generation, a generation that goes back |
 //! | live groups | I10 | a group that nothing disturbs and that does not become stable |
+//! | transactions | I8, I9 | see `transactions` |
 //!
 //! What it takes for granted: order between sends of one process is promised only when its producer
-//! is idempotent or keeps one request in flight; nothing was deleted or compacted during the run;
+//! is idempotent or keeps one request in flight; records are deleted only where the history says so;
 //! acks=1 on several replicas is recorded as unknown, since it does not promise to survive failover.
 //!
 //! Absent: no cycles between transactions; no I/O and no clock.
@@ -28,11 +29,15 @@ mod groups;
 mod property_tests;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 pub use anomaly::{Anomaly, Sighting};
+pub use transactions::TransactionAnomaly;
 
+pub(crate) use self::transactions::{Decision, decisions};
 use crate::history::{
-    Entry, History, Isolation, Operation, Outcome, Process, TopicPartition, Transaction, Value,
+    Cleanup, Entry, History, Isolation, Operation, Outcome, Process, TopicPartition, Transaction,
+    Value,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,6 +52,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     check_send_order(&facts, &mut found);
     check_log_ends(&facts, &mut found);
     groups::check(&history.entries, &mut found);
+    transactions::check(&facts, &mut found);
     found
 }
 
@@ -73,8 +79,11 @@ struct Poll<'a> {
 struct Facts<'a> {
     history: &'a History,
     sends: BTreeMap<Value, Send<'a>>,
-    /// Transactions that ended for certain: the entry, and whether they committed.
-    ended: BTreeMap<Transaction, (usize, bool)>,
+    decisions: BTreeMap<Transaction, Decision>,
+    /// The first read_committed read of each value, as an index into `sightings`.
+    read_committed: BTreeMap<Value, usize>,
+    /// The partitions whose records compaction or retention may delete.
+    cleaned: BTreeMap<&'a TopicPartition, Cleanup>,
     polls: Vec<Poll<'a>>,
     /// Found while walking the polls in order; reported by `check_polls`.
     went_back: Vec<Anomaly>,
@@ -90,7 +99,9 @@ impl<'a> Facts<'a> {
         let mut facts = Self {
             history,
             sends: BTreeMap::new(),
-            ended: BTreeMap::new(),
+            decisions: decisions(&history.entries),
+            read_committed: BTreeMap::new(),
+            cleaned: BTreeMap::new(),
             polls: Vec::new(),
             went_back: Vec::new(),
             sightings: Vec::new(),
@@ -138,20 +149,10 @@ impl<'a> Facts<'a> {
                         });
                     }
                 }
-                Operation::EndTransaction {
-                    transaction,
-                    commit,
-                } => {
-                    if entry.outcome == Outcome::Ok {
-                        self.ended.insert(*transaction, (index, *commit));
-                    }
+                Operation::EnableCleanup { at, cleanup } => {
+                    self.cleaned.insert(at, *cleanup);
                 }
-                Operation::Poll { .. }
-                | Operation::LogEnd { .. }
-                | Operation::CommitOffset { .. }
-                | Operation::FetchOffset { .. }
-                | Operation::Own { .. }
-                | Operation::GroupLives { .. } => {}
+                _ => {}
             }
         }
     }
@@ -194,6 +195,10 @@ impl<'a> Facts<'a> {
                 next = next.max(Some(read.offset + 1));
                 offsets.insert(read.offset);
                 self.read.insert(read.value);
+                if *isolation == Isolation::ReadCommitted {
+                    let first = self.read_committed.entry(read.value);
+                    first.or_insert(self.sightings.len());
+                }
                 self.sightings.push(sighting);
             }
             let Some(end) = next else { continue };
@@ -214,24 +219,19 @@ impl<'a> Facts<'a> {
     fn at_of(&self, sighting: &Sighting) -> &'a TopicPartition {
         match &self.history.entries[sighting.entry].operation {
             Operation::Produce { at, .. } | Operation::Poll { at, .. } => at,
-            Operation::LogEnd { .. }
-            | Operation::EndTransaction { .. }
-            | Operation::CommitOffset { .. }
-            | Operation::FetchOffset { .. }
-            | Operation::Own { .. }
-            | Operation::GroupLives { .. } => {
-                unreachable!("only sends and polls are sightings")
-            }
+            _ => unreachable!("only sends and polls are sightings"),
         }
     }
 
-    /// Whether a poll of this isolation had to return the value.
+    /// Whether a poll of this isolation had to return a value that another poll returned.
     fn must_be_visible(&self, value: Value, isolation: Isolation) -> bool {
         let transaction = self.sends.get(&value).and_then(|send| send.transaction);
         match (isolation, transaction) {
             (Isolation::ReadUncommitted, _) | (_, None) => true,
             (Isolation::ReadCommitted, Some(transaction)) => {
-                matches!(self.ended.get(&transaction), Some((_, true)))
+                let is_read = self.read_committed.contains_key(&value);
+                let decision = self.decisions.get(&transaction);
+                is_read && decision.is_some_and(|decision| decision.commit_requested_ns().is_some())
             }
         }
     }
@@ -272,7 +272,8 @@ fn check_places(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
 fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     found.extend(facts.went_back.iter().cloned());
     for poll in &facts.polls {
-        let Some(contents) = facts.contents.get(poll.at) else {
+        let contents = facts.contents.get(poll.at);
+        let Some(contents) = contents.filter(|_| !facts.cleaned.contains_key(poll.at)) else {
             continue;
         };
         for (offset, sighting) in contents.range(poll.covered.clone()) {
@@ -292,11 +293,10 @@ fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// What polls return was sent, did not fail and, for read_committed, was not aborted (I8).
+/// What polls return was sent, and its send did not fail.
 fn check_reads(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     for sighting in &facts.sightings {
-        let Operation::Poll { isolation, .. } = &facts.history.entries[sighting.entry].operation
-        else {
+        let Operation::Poll { .. } = &facts.history.entries[sighting.entry].operation else {
             continue;
         };
         let Some(send) = facts.sends.get(&sighting.value) else {
@@ -311,27 +311,16 @@ fn check_reads(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
                 read: sighting.clone(),
             });
         }
-        let aborted = send
-            .transaction
-            .and_then(|transaction| Some((transaction, *facts.ended.get(&transaction)?)));
-        if let (Some((transaction, (aborted, false))), Isolation::ReadCommitted) =
-            (aborted, isolation)
-        {
-            found.push(Anomaly::AbortedRead {
-                transaction,
-                aborted,
-                read: sighting.clone(),
-            });
-        }
     }
 }
 
-/// Nothing acknowledged is lost (I1). A send in a transaction counts once its commit is certain.
+/// Nothing acknowledged is lost (I1). Transactions have their own rules.
 fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     for (value, send) in &facts.sends {
         if send.outcome != Outcome::Ok
             || facts.read.contains(value)
-            || !facts.must_be_visible(*value, Isolation::ReadCommitted)
+            || send.transaction.is_some()
+            || facts.cleaned.contains_key(send.at)
         {
             continue;
         }

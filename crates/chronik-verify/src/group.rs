@@ -1,9 +1,12 @@
 //! Members of a consumer group that join, commit and carry on through coordinator failovers.
 //!
 //! A member either consumes a [`Workload`] and records its reads and commits, or only counts: its
-//! position in a partition is then a number that it increments and commits.
+//! position in a partition is then a number that it increments and commits. A [`Processor`] is a member
+//! that commits in transactions.
 //! Keeps, or the member fails: a new owner of a partition finds the last acknowledged commit (I9).
 
+mod membership;
+mod processor;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +17,14 @@ use chronik_client::{Client, ConnectionOptions};
 use chronik_types::PartitionId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
-pub(crate) use self::session::API_VERSIONS;
+pub(crate) use self::membership::API_VERSIONS;
+use self::membership::Membership;
+pub use self::processor::{Processor, ProcessorOptions};
+pub(crate) use self::session::SESSION_TIMEOUT;
 use self::session::Session;
-use crate::Workload;
+use crate::{Recorder, Workload};
 
 /// A group on the partitions of one topic.
 #[derive(Debug)]
@@ -80,6 +87,26 @@ impl Group {
         let _ = self.committed.subscribe().wait_for(has_reached).await;
     }
 
+    /// Waits for each group to commit the end offsets. One that does not within `limit` is a violation.
+    pub(crate) async fn wait_for_all(
+        groups: &[Arc<Self>],
+        ends: &BTreeMap<u8, i64>,
+        recorder: &Recorder,
+        limit: Duration,
+    ) {
+        // After an anomaly a group may be unable to go on, which would only delay the verdict.
+        if !recorder.check().is_empty() {
+            return;
+        }
+        for group in groups {
+            if timeout(limit, group.wait_for_offsets(ends)).await.is_err() {
+                let name = group.name();
+                let text = format!("{name} did not commit the end offsets within {limit:?}");
+                return recorder.named_violation("stalled group", text);
+            }
+        }
+    }
+
     /// Waits until every partition has a higher commit than at the time of this call.
     pub async fn wait_for_commits(&self) {
         let mut committed = self.committed.subscribe();
@@ -101,6 +128,13 @@ impl Group {
             let found = fetched.get(&key).map_or(-1, |offset| offset.get());
             self.check_offset(partition, found, &committed)
         })
+    }
+
+    fn note_commit(&self, partition: u8, offset: i64) {
+        self.committed.send_modify(|committed| {
+            let highest = committed.entry(partition).or_insert(offset);
+            *highest = offset.max(*highest);
+        });
     }
 
     fn check_offset(
@@ -174,12 +208,16 @@ impl Member {
         let stop = watch::Sender::new(false);
         let session = Session {
             group: Arc::clone(group),
-            addresses,
-            options,
+            membership: Membership {
+                group: Arc::clone(group),
+                addresses,
+                options,
+                timeout: SESSION_TIMEOUT,
+                member_id: String::new(),
+            },
             consumer,
             assignment: sender,
             stop: stop.subscribe(),
-            member_id: String::new(),
         };
         Self {
             assignment,

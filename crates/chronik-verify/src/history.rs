@@ -9,6 +9,7 @@
 //! kind after another in the order of `invoked` (sends may overlap, polls may not); a send with
 //! acks=0 is recorded as [`Outcome::Unknown`], since nothing acknowledged it. A member commits no
 //! offset below the one that it found committed in its generation, unless it records a reset.
+//! A producer commits a transaction only after all of its sends were acknowledged.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,6 +23,11 @@ pub struct Value(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Process(pub u32);
+
+impl Process {
+    /// Reads everything again at the end of `chronik verify` and of a workload of transactions.
+    pub const FINAL_READER: Self = Self(0);
+}
 
 /// One transaction of one producer, unique over the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -54,6 +60,16 @@ pub enum Isolation {
     #[default]
     ReadUncommitted,
     ReadCommitted,
+}
+
+/// Which records a partition may delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cleanup {
+    /// Any.
+    Delete,
+    /// All but the last of each key. A record's key is its value modulo `keys`.
+    Compact { keys: u64 },
 }
 
 /// One record as a poll returned it.
@@ -91,10 +107,45 @@ pub enum Operation {
         at: TopicPartition,
         offset: Option<u64>,
     },
-    /// The end of a transaction, as its producer asked for it.
+    /// A request to commit or abort a transaction; it may be repeated. A successful InitProducerId
+    /// counts as an abort of the previous producer's transaction.
     EndTransaction {
         transaction: Transaction,
         commit: bool,
+    },
+    /// A member of the group made an output from an input. The output's send is a separate entry.
+    Transform {
+        group: String,
+        input: Value,
+        output: Value,
+    },
+    /// A group's offset of one partition, sent as part of a transaction.
+    CommitTxnOffset {
+        transaction: Transaction,
+        group: String,
+        at: TopicPartition,
+        offset: u64,
+    },
+    /// The committed offset of a group that commits only in transactions.
+    FetchTxnOffset {
+        group: String,
+        at: TopicPartition,
+        /// `None` if nothing is committed.
+        offset: Option<u64>,
+        /// The request had `require_stable` and went to a coordinator that was current after `invoked`.
+        stable: bool,
+    },
+    /// A wait for the last stable offset to reach an earlier high watermark. It gave up only after
+    /// every transaction had had time to expire in a healthy cluster.
+    AwaitStableOffset {
+        at: TopicPartition,
+        high_watermark: u64,
+        last_stable_offset: u64,
+    },
+    /// Records of this partition may be deleted at any time of the run.
+    EnableCleanup {
+        at: TopicPartition,
+        cleanup: Cleanup,
     },
     /// A group's offset of one partition, committed.
     CommitOffset {

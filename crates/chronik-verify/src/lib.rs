@@ -5,8 +5,9 @@
 //! to the anomalies in it. Both know Kafka's rules and nothing of Chronik, so the same judge serves
 //! simulated nodes, real processes and brokers of others.
 //!
-//! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`] and the
-//! members of a [`group`] are the clients that feed it. [`run`] puts them together for `chronik verify`.
+//! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`], the members
+//! of a [`group`] and the clients of [`transactions`] feed it. [`run`] puts them together for
+//! `chronik verify`.
 //!
 //! Absent: processes, files and faults. The caller starts the nodes and breaks them.
 
@@ -17,10 +18,11 @@ pub mod history;
 mod recorder;
 pub mod run;
 mod topic;
+pub mod transactions;
 pub mod workload;
 
 pub use checker::{Anomaly, check};
 pub use history::{Entry, History, Operation, Outcome};
-pub use recorder::{Recorder, Violation};
+pub use recorder::{Observation, Recorder, Violation};
 pub use topic::{TemporaryTopic, TopicOptions};
 pub use workload::{Reader, Workload, Writer};

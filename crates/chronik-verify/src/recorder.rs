@@ -17,6 +17,7 @@ pub struct Recorder(Arc<Shared>);
 
 struct Shared {
     now: Box<dyn Fn() -> Duration + Send + Sync>,
+    observe: Box<dyn Fn(Observation<'_>) + Send + Sync>,
     state: Mutex<State>,
     /// The number of acknowledged records.
     acknowledged: watch::Sender<usize>,
@@ -38,6 +39,17 @@ pub struct Violation {
     pub text: String,
 }
 
+/// What a recorder passes to its observer.
+#[derive(Clone, Copy, Debug)]
+pub enum Observation<'a> {
+    /// An operation has ended.
+    Operation(&'a Entry),
+    /// A guarantee was broken.
+    Violation(&'a str),
+    /// Something that helps to explain the history, such as a client's error.
+    Note(fmt::Arguments<'a>),
+}
+
 impl Recorder {
     /// A recorder on the machine's monotonic clock.
     pub fn real_time() -> Self {
@@ -47,8 +59,17 @@ impl Recorder {
 
     /// A recorder on any clock; `now` returns the time since the run began.
     pub fn with_clock(now: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        Self::with_observer(now, |_| {})
+    }
+
+    /// As [`Self::with_clock`], and calls `observe` with everything that is recorded.
+    pub fn with_observer(
+        now: impl Fn() -> Duration + Send + Sync + 'static,
+        observe: impl Fn(Observation<'_>) + Send + Sync + 'static,
+    ) -> Self {
         Self(Arc::new(Shared {
             now: Box::new(now),
+            observe: Box::new(observe),
             state: Mutex::default(),
             acknowledged: watch::Sender::new(0),
         }))
@@ -70,6 +91,7 @@ impl Recorder {
             operation,
         };
         let is_acknowledgement = is_acknowledgement(&entry);
+        (self.0.observe)(Observation::Operation(&entry));
         state.history.entries.push(entry);
         // Waiters lock the state while they hold the channel's lock.
         drop(state);
@@ -86,7 +108,13 @@ impl Recorder {
     /// As [`Self::violation`], with the name under which a verdict counts it.
     pub fn named_violation(&self, name: &'static str, what: impl Display) {
         let text = what.to_string();
+        (self.0.observe)(Observation::Violation(&text));
         self.lock().violations.push(Violation { name, text });
+    }
+
+    /// Passes a remark to the observer. It is not part of the history.
+    pub fn note(&self, what: impl Display) {
+        (self.0.observe)(Observation::Note(format_args!("{what}")));
     }
 
     /// Records that every partition was read to its end.

@@ -7,6 +7,7 @@
 //! Producers are idempotent and use acks=all. A run that cannot finish its steps does not pass.
 //! Absent: log end queries during faults, which a deposed leader may answer with a stale offset.
 
+mod transactions;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -22,13 +23,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub use self::verdict::{Counts, Evidence, Finding, Status, Verdict};
+pub use self::transactions::Transactions;
+pub use self::verdict::{Counts, Evidence, Finding, Status, TransactionCounts, Verdict};
 use crate::group::{API_VERSIONS, Consumer, Group, GroupOptions, Member};
+use crate::history::Process;
 use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Writer};
 
 /// Processes of the history. Producers count from 1.
 const FIRST_MEMBER: u32 = 1001;
-const FINAL_READER: u32 = 0;
+const FINAL_READER: u32 = Process::FINAL_READER.0;
 
 const VALUE_BYTES_MAX: u64 = 500;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(1000 / Options::COMMITS_PER_SECOND as u64);
@@ -54,6 +57,8 @@ pub struct Options {
     pub recovery_timeout: Duration,
     /// TLS and the login of every connection.
     pub security: Security,
+    /// With these, the producers write transactions and the groups copy them to a second topic.
+    pub transactions: Option<Transactions>,
 }
 
 impl Options {
@@ -101,21 +106,34 @@ impl Run {
         &self,
         end_early: impl Future<Output = ()>,
     ) -> Result<(Verdict, History), ClientError> {
-        let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
         let client = self.connect().await?;
         self.check_api_versions(&client).await?;
         self.check_group_access(&client).await?;
+        let finished = match &self.options.transactions {
+            Some(options) => Box::pin(self.run_transactions(&client, options, end_early)).await?,
+            None => Box::pin(self.run_clients(&client, end_early)).await?,
+        };
+        let (history, violations) = self.workload.recorder.take_named();
+        let verdict = Verdict::new(&history, &violations, finished.err());
+        Ok((verdict, history))
+    }
+
+    /// Runs the clients and the final steps. The inner error says why the history is incomplete.
+    async fn run_clients(
+        &self,
+        client: &Client,
+        end_early: impl Future<Output = ()>,
+    ) -> Result<Result<(), String>, ClientError> {
+        let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
         let members = self.start_members(&stop_members).await?;
         let writers = self.start_writers(&stop_writers).await?;
         let _ = timeout(self.options.duration, end_early).await;
         stop_writers.send_replace(true);
-        let finished = Box::pin(self.finish(&client, writers)).await;
+        let finished = Box::pin(self.finish(client, writers)).await;
         stop_members.send_replace(true);
         // A member that cannot leave has recorded all that it did.
         let _ = timeout(REQUEST_TIMEOUT, members.join_all()).await;
-        let (history, violations) = self.workload.recorder.take_named();
-        let verdict = Verdict::new(&history, &violations, finished.err());
-        Ok((verdict, history))
+        Ok(finished)
     }
 
     /// Deletes the groups; their members must have left.
@@ -144,15 +162,18 @@ impl Run {
         self.options.duration + self.options.recovery_timeout * 5
     }
 
-    async fn connect(&self) -> Result<Client, ClientError> {
-        let options = ClientOptions {
+    fn client_options(&self) -> ClientOptions {
+        ClientOptions {
             connection: self.connection_options(),
             patience: self.patience(),
             unknown_topic_patience: self.options.recovery_timeout,
             backoff_max: Duration::from_millis(250),
             ..ClientOptions::default()
-        };
-        Client::connect_with(&self.addresses, options).await
+        }
+    }
+
+    async fn connect(&self) -> Result<Client, ClientError> {
+        Client::connect_with(&self.addresses, self.client_options()).await
     }
 
     /// Group members would retry forever on a broker that lacks their request versions.
@@ -258,10 +279,8 @@ impl Run {
         let ends = self
             .step("the final read did not finish", self.read_all())
             .await?;
-        // After an anomaly a group may be unable to go on, which would only delay the verdict.
-        if self.workload.recorder.check().is_empty() {
-            self.wait_for_groups(&ends).await;
-        }
+        let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
+        Group::wait_for_all(&self.groups, &ends, recorder, limit).await;
         let offsets = self.fetch_offsets(client);
         self.step("the committed offsets could not be fetched", offsets)
             .await?;
@@ -309,20 +328,6 @@ impl Run {
         }
         self.workload.recorder.read_to_the_end();
         Ok(ends)
-    }
-
-    async fn wait_for_groups(&self, ends: &BTreeMap<u8, i64>) {
-        let limit = self.options.recovery_timeout;
-        for group in &self.groups {
-            if timeout(limit, group.wait_for_offsets(ends)).await.is_err() {
-                let name = group.name();
-                let text = format!("{name} did not commit the end offsets within {limit:?}");
-                self.workload
-                    .recorder
-                    .named_violation("stalled group", text);
-                return;
-            }
-        }
     }
 
     async fn fetch_offsets(&self, client: &Client) -> Result<(), String> {

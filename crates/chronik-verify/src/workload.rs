@@ -8,14 +8,15 @@ mod reader;
 use std::time::Duration;
 
 use chronik_client::{Delivered, Producer, ProducerRecord, SendError};
-use chronik_types::PartitionId;
+use chronik_io::Rng;
+use chronik_types::{IsolationLevel, PartitionId, Timestamp};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use self::reader::Reader;
 use crate::Recorder;
 use crate::content::{content, now};
-use crate::history::{Entry, Operation, Outcome, TopicPartition, Value};
+use crate::history::{Cleanup, Entry, Operation, Outcome, TopicPartition, Transaction, Value};
 
 /// A topic under test and its history. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -24,7 +25,12 @@ pub struct Workload {
     pub recorder: Recorder,
     /// The topic's name.
     pub topic: String,
+    /// Which records its readers see.
+    pub isolation: IsolationLevel,
+    /// The source of the records' timestamps.
+    pub wall_clock: fn() -> Timestamp,
     partitions: i32,
+    cleanup: Option<Cleanup>,
 }
 
 /// How one producer writes.
@@ -44,13 +50,60 @@ impl Workload {
         Self {
             recorder: Recorder::real_time(),
             topic: topic.to_owned(),
+            isolation: IsolationLevel::ReadUncommitted,
+            wall_clock: now,
             partitions,
+            cleanup: None,
+        }
+    }
+
+    /// A workload on another topic, with the same history.
+    pub fn on_topic(&self, topic: &str, partitions: i32) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            partitions,
+            cleanup: None,
+            ..self.clone()
+        }
+    }
+
+    /// Records that compaction or retention may delete the topic's records.
+    pub fn with_cleanup(mut self, cleanup: Cleanup) -> Self {
+        for partition in self.partitions() {
+            let at = self.at(partition);
+            let (invoked, enable) = (
+                self.recorder.stamp(),
+                Operation::EnableCleanup { at, cleanup },
+            );
+            self.recorder.ended(0, invoked, Outcome::Ok, enable);
+        }
+        self.cleanup = Some(cleanup);
+        self
+    }
+
+    /// A process's record with this sequence number.
+    pub fn record(&self, process: u32, number: u64, value_bytes_max: u64) -> ProducerRecord {
+        let bytes = (number * 337) % (value_bytes_max + 1);
+        let key = match self.cleanup {
+            Some(Cleanup::Compact { keys }) => Some(value(process, number).0 % keys),
+            Some(Cleanup::Delete) | None => None,
+        };
+        ProducerRecord {
+            timestamp: (self.wall_clock)(),
+            key: key.map(|key| key.to_string().into()),
+            value: Some(content(process, number, bytes as usize).into()),
+            ..ProducerRecord::default()
         }
     }
 
     /// All partitions of the topic.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         (0..self.partitions).map(PartitionId::new)
+    }
+
+    /// A random partition of the topic.
+    pub fn any_partition(&self, rng: &Rng) -> PartitionId {
+        PartitionId::new(rng.below(self.partitions.unsigned_abs().into()) as i32)
     }
 
     /// A partition as the history names it.
@@ -98,12 +151,7 @@ impl Workload {
     ) -> impl Future<Output = Result<Delivered, SendError>> + Send + use<> {
         let (recorder, at) = (self.recorder.clone(), self.at(partition));
         let invoked = recorder.stamp();
-        let bytes = (number * 337) % (writer.value_bytes_max + 1);
-        let record = ProducerRecord {
-            timestamp: now(),
-            value: Some(content(writer.process, number, bytes as usize).into()),
-            ..ProducerRecord::default()
-        };
+        let record = self.record(writer.process, number, writer.value_bytes_max);
         let queued = producer.send(&self.topic, Some(partition), record).await;
         async move {
             let result = match queued {
@@ -150,6 +198,15 @@ pub fn produced(
     value: Value,
     result: &Result<Delivered, SendError>,
 ) -> (Outcome, Operation) {
+    produced_in(None, at, value, result)
+}
+
+pub(crate) fn produced_in(
+    transaction: Option<Transaction>,
+    at: TopicPartition,
+    value: Value,
+    result: &Result<Delivered, SendError>,
+) -> (Outcome, Operation) {
     let (outcome, offset) = match result {
         Ok(delivered) => (Outcome::Ok, delivered.offset),
         Err(error) if error.maybe_written => (Outcome::Unknown, None),
@@ -159,7 +216,7 @@ pub fn produced(
         at,
         value,
         offset: offset.map(|offset| offset.get().unsigned_abs()),
-        transaction: None,
+        transaction,
     };
     (outcome, operation)
 }

@@ -14,7 +14,7 @@ use chronik_protocol::generated::incremental_alter_configs_request::{
 };
 use chronik_protocol::generated::operate_cluster_request::{OperatedPartition, OperatedTopic};
 use chronik_protocol::generated::update_features_request::FeatureUpdateKey;
-use chronik_types::{ChronikVersion, ErrorCode, NodeId};
+use chronik_types::{ChronikVersion, ErrorCode, NodeId, TransactionVersion};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -173,13 +173,17 @@ async fn send(connection: &Connection, operation: &Operation) -> Result<Reply, C
 }
 
 async fn upgrade(connection: &Connection) -> Result<Reply, ClientError> {
+    let update = |feature: &str, max_version_level| FeatureUpdateKey {
+        feature: feature.into(),
+        max_version_level,
+        ..Default::default()
+    };
     let request = m::UpdateFeaturesRequest {
         timeout_ms: TIMEOUT_MS,
-        feature_updates: vec![FeatureUpdateKey {
-            feature: ChronikVersion::NAME.into(),
-            max_version_level: ChronikVersion::NEWEST as i16,
-            ..Default::default()
-        }],
+        feature_updates: vec![
+            update(ChronikVersion::NAME, ChronikVersion::NEWEST as i16),
+            update(TransactionVersion::NAME, TransactionVersion::V2 as i16),
+        ],
         validate_only: false,
     };
     let response = connection.call(&request, 2).await?;

@@ -13,9 +13,10 @@ use crate::clients::{KEYED, TOPIC};
 use crate::machine::DATA_DIR;
 use crate::world::{Stuck, World};
 
-const DERIVED_SUFFIXES: [&str; 7] = [
+const DERIVED_SUFFIXES: [&str; 8] = [
     ".index",
     ".timeindex",
+    ".txnindex",
     ".snapshot",
     "leader-epoch-checkpoint",
     "partition.metadata",

@@ -2,6 +2,7 @@
 
 mod bandwidth;
 mod scenarios;
+mod transactions;
 
 use chronik_sim::{Report, Variant, cluster_scenario, node_scenario};
 use tracing::Level;

@@ -2,7 +2,8 @@
 //!
 //! `entry` numbers count the history's entries from 0: line `entry + 1` of its JSON lines form.
 
-use crate::history::{Process, TopicPartition, Transaction, Value};
+use super::TransactionAnomaly;
+use crate::history::{Process, TopicPartition, Value};
 use std::fmt;
 
 /// One value seen at one place, and the entry that says so.
@@ -54,12 +55,6 @@ pub enum Anomaly {
     },
     /// A poll returned a value whose send failed for certain.
     FailedRead { sent: usize, read: Sighting },
-    /// A read_committed poll returned a value of an aborted transaction.
-    AbortedRead {
-        transaction: Transaction,
-        aborted: usize,
-        read: Sighting,
-    },
     /// A poll returned a value that nobody sent.
     NeverSent { read: Sighting },
     /// The latest offset was lower than a query that ended before had answered.
@@ -121,6 +116,8 @@ pub enum Anomaly {
     },
     /// In all the time in which nothing disturbed a live group, no generation owned everything.
     StalledGroup { group: String, entry: usize },
+    /// A guarantee of transactions was broken.
+    Transaction(TransactionAnomaly),
 }
 
 impl Anomaly {
@@ -133,7 +130,6 @@ impl Anomaly {
             | Self::Reordered { second: seen, .. }
             | Self::PollWentBack { read: seen, .. }
             | Self::FailedRead { read: seen, .. }
-            | Self::AbortedRead { read: seen, .. }
             | Self::NeverSent { read: seen } => seen.entry,
             Self::Unseen { entry, .. }
             | Self::PollSkipped { poll: entry, .. }
@@ -145,6 +141,7 @@ impl Anomaly {
             | Self::DoubleOwner { second: entry, .. }
             | Self::GenerationWentBack { later: entry, .. }
             | Self::StalledGroup { entry, .. } => *entry,
+            Self::Transaction(anomaly) => anomaly.entry,
         }
     }
 
@@ -160,7 +157,6 @@ impl Anomaly {
                 passed_by: entry, ..
             }
             | Self::FailedRead { sent: entry, .. }
-            | Self::AbortedRead { aborted: entry, .. }
             | Self::LogEndWentBack { earlier: entry, .. }
             | Self::CommitWentBack { known: entry, .. }
             | Self::StaleCommit { later: entry, .. }
@@ -171,6 +167,7 @@ impl Anomaly {
             | Self::NeverSent { .. }
             | Self::NeverCommitted { .. }
             | Self::StalledGroup { .. } => return vec![self.entry()],
+            Self::Transaction(anomaly) => anomaly.other.unwrap_or(anomaly.entry),
         };
         let mut entries = vec![other.min(self.entry()), other.max(self.entry())];
         entries.dedup();
@@ -188,7 +185,6 @@ impl Anomaly {
             Self::PollWentBack { .. } => "poll went back",
             Self::PollSkipped { .. } => "poll skipped",
             Self::FailedRead { .. } => "failed write read",
-            Self::AbortedRead { .. } => "aborted write read",
             Self::NeverSent { .. } => "never sent",
             Self::LogEndWentBack { .. } => "log end went back",
             Self::LogEndTooLow { .. } => "log end too low",
@@ -198,6 +194,7 @@ impl Anomaly {
             Self::DoubleOwner { .. } => "double owner",
             Self::GenerationWentBack { .. } => "generation went back",
             Self::StalledGroup { .. } => "stalled group",
+            Self::Transaction(anomaly) => anomaly.name,
         }
     }
 }
@@ -266,15 +263,6 @@ impl fmt::Display for Anomaly {
             Self::FailedRead { sent, read } => {
                 write!(f, "{read}, whose send failed in entry {sent}")
             }
-            Self::AbortedRead {
-                transaction,
-                aborted,
-                read,
-            } => write!(
-                f,
-                "{read} of transaction {}, aborted in entry {aborted}",
-                transaction.0
-            ),
             Self::NeverSent { read } => write!(f, "{read}"),
             Self::LogEndWentBack {
                 at,
@@ -350,6 +338,7 @@ impl fmt::Display for Anomaly {
             Self::StalledGroup { group, entry } => {
                 write!(f, "{group} did not become stable (entry {entry})")
             }
+            Self::Transaction(anomaly) => f.write_str(&anomaly.details),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Each rule is shown to fire on the smallest history that breaks it, and to stay silent beside it.
 
+mod transactions;
+
 use super::check;
 use crate::history::{
     Entry, History, Isolation, Operation, Outcome, Process, Read, TopicPartition, Transaction,
@@ -303,43 +305,6 @@ fn a_value_that_nobody_sent_must_not_be_read() {
     script().poll(2, Some(0), &[(0, 99)]).finds(expect![[r#"
         never sent: value 99 at t-0 offset 0 (entry 0)
     "#]]);
-}
-
-#[test]
-fn read_committed_never_returns_an_aborted_value_and_read_uncommitted_may() {
-    script()
-        .in_transaction(5, 10, 0)
-        .end(5, false, Outcome::Ok)
-        .poll(2, Some(0), &[(0, 10)])
-        .poll_at(3, Some(0), Isolation::ReadCommitted, &[(0, 10)])
-        .finds(expect![[r#"
-            aborted write read: value 10 at t-0 offset 0 (entry 3) of transaction 5, aborted in entry 1
-        "#]]);
-}
-
-#[test]
-fn read_committed_passes_by_what_was_aborted_or_may_have_been() {
-    script()
-        .in_transaction(5, 10, 0)
-        .end(5, false, Outcome::Ok)
-        .in_transaction(6, 11, 2)
-        .end(6, true, Outcome::Unknown)
-        .acked(2, 12, 4)
-        .poll(3, Some(0), &[(0, 10), (2, 11), (4, 12)])
-        .poll_at(4, Some(0), Isolation::ReadCommitted, &[(4, 12)])
-        .finds(expect![[""]]);
-}
-
-#[test]
-fn a_committed_value_that_nobody_read_is_lost() {
-    script()
-        .in_transaction(5, 10, 0)
-        .end(5, true, Outcome::Ok)
-        .acked(2, 12, 2)
-        .poll_at(4, Some(0), Isolation::ReadCommitted, &[(2, 12)])
-        .finds(expect![[r#"
-            lost write: value 10 at t-0 offset 0 (entry 0) was acknowledged, entry 3 read past it, nobody read it
-        "#]]);
 }
 
 #[test]

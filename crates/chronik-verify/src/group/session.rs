@@ -1,42 +1,22 @@
-//! One member's side of the classic group protocol: find the coordinator, join, sync, fetch
-//! offsets, then commit and heartbeat until the next rebalance.
+//! A member that commits offsets without transactions: it joins, fetches offsets, then commits and
+//! sends heartbeats until the next rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_client::{ClientError, Connection, ConnectionOptions, Stop};
-use chronik_protocol::{ApiKey, Encoder, Limits, Message, decode_assignment, generated as m};
+use chronik_client::{Connection, Stop};
+use chronik_protocol::generated as m;
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
 
+use super::membership::{Interrupt, Membership, OFFSET_COMMIT, check};
 use super::{Assignment, Consumer, Group};
 use crate::Reader;
 use crate::history::{Operation, Outcome, TopicPartition};
 
-const FIND_COORDINATOR: i16 = 4;
-const JOIN_GROUP: i16 = 7;
-const SYNC_GROUP: i16 = 5;
-const HEARTBEAT: i16 = 4;
-const LEAVE_GROUP: i16 = 4;
-const OFFSET_FETCH: i16 = 8;
-const OFFSET_COMMIT: i16 = 8;
-
-/// The versions that a member sends. Every Kafka since 3.0 supports them.
-pub(crate) const API_VERSIONS: [(ApiKey, i16); 7] = [
-    (ApiKey::FindCoordinator, FIND_COORDINATOR),
-    (ApiKey::JoinGroup, JOIN_GROUP),
-    (ApiKey::SyncGroup, SYNC_GROUP),
-    (ApiKey::Heartbeat, HEARTBEAT),
-    (ApiKey::LeaveGroup, LEAVE_GROUP),
-    (ApiKey::OffsetFetch, OFFSET_FETCH),
-    (ApiKey::OffsetCommit, OFFSET_COMMIT),
-];
-
-const PROTOCOL_TYPE: &str = "consumer";
-const ASSIGNOR: &str = "roundrobin";
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The next offset to read, by partition.
@@ -44,33 +24,10 @@ type Positions = BTreeMap<u8, i64>;
 
 pub(super) struct Session {
     pub(super) group: Arc<Group>,
-    pub(super) addresses: Vec<String>,
-    pub(super) options: ConnectionOptions,
+    pub(super) membership: Membership,
     pub(super) consumer: Option<Consumer>,
     pub(super) assignment: watch::Sender<Assignment>,
     pub(super) stop: watch::Receiver<bool>,
-    pub(super) member_id: String,
-}
-
-/// Why a member stops working with its coordinator.
-enum Interrupt {
-    Disconnected,
-    Code(ErrorCode),
-    Fatal(String),
-}
-
-impl From<ClientError> for Interrupt {
-    fn from(_: ClientError) -> Self {
-        Self::Disconnected
-    }
-}
-
-fn check(code: i16) -> Result<(), Interrupt> {
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(code) => Err(Interrupt::Code(code)),
-        None => Err(Interrupt::Fatal(format!("unknown error code {code}"))),
-    }
 }
 
 impl Session {
@@ -90,7 +47,9 @@ impl Session {
             self.assignment.send_modify(|own| own.partitions.clear());
             match ended {
                 Ok(()) => break,
-                Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => self.member_id.clear(),
+                Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => {
+                    self.membership.member_id.clear()
+                }
                 // The coordinator recovers or moves.
                 Err(
                     Interrupt::Disconnected
@@ -116,11 +75,11 @@ impl Session {
 
     /// Runs generation after generation with one coordinator; `Ok` once the member has left.
     async fn serve(&mut self) -> Result<(), Interrupt> {
-        let coordinator = self.find().await?;
+        let coordinator = self.membership.find().await?;
         loop {
             let invoked = self.stamp_assignment();
-            let joined = self.join(&coordinator).await?;
-            let partitions = self.sync(&coordinator, &joined).await?;
+            let joined = self.membership.join(&coordinator).await?;
+            let partitions = self.membership.sync(&coordinator, &joined).await?;
             let generation = joined.generation_id;
             self.record_assignment(invoked, generation, &partitions);
             let fetched = self.fetch_offsets(&coordinator, generation, &partitions);
@@ -139,7 +98,7 @@ impl Session {
                 never = consume(reader, &positions) => match never {},
             };
             match ended {
-                Ok(()) => return self.leave(&coordinator).await,
+                Ok(()) => return self.membership.leave(&coordinator).await,
                 Err(Interrupt::Code(ErrorCode::RebalanceInProgress)) => {}
                 Err(interrupt) => return Err(interrupt),
             }
@@ -161,7 +120,7 @@ impl Session {
                 self.commit(coordinator, generation, partition, position)
                     .await?;
             }
-            self.heartbeat(coordinator, generation).await?;
+            self.membership.heartbeat(coordinator, generation).await?;
             tokio::time::sleep(self.group.options.commit_interval).await;
         }
         Ok(())
@@ -185,111 +144,6 @@ impl Session {
         Ok(Some(reader.await?))
     }
 
-    async fn heartbeat(&self, coordinator: &Connection, generation: i32) -> Result<(), Interrupt> {
-        let request = m::HeartbeatRequest {
-            group_id: self.group.name.as_str().into(),
-            generation_id: generation,
-            member_id: self.member_id.as_str().into(),
-            ..Default::default()
-        };
-        check(coordinator.call(&request, HEARTBEAT).await?.error_code)
-    }
-
-    async fn find(&mut self) -> Result<Connection, Interrupt> {
-        let request = m::FindCoordinatorRequest {
-            coordinator_keys: vec![self.group.name.as_str().into()],
-            ..Default::default()
-        };
-        // Each attempt goes to the next node, because this one's metadata may be stale.
-        let address = self.addresses[0].clone();
-        self.addresses.rotate_left(1);
-        let response = self
-            .connect(&address)
-            .await?
-            .call(&request, FIND_COORDINATOR)
-            .await?;
-        let found = &response.coordinators[0];
-        check(found.error_code)?;
-        let address = match found.host.contains(':') {
-            true => format!("[{}]:{}", found.host, found.port),
-            false => format!("{}:{}", found.host, found.port),
-        };
-        Ok(self.connect(&address).await?)
-    }
-
-    async fn connect(&self, address: &str) -> Result<Connection, ClientError> {
-        Connection::connect_with(address, self.options.clone()).await
-    }
-
-    async fn join(&mut self, coordinator: &Connection) -> Result<m::JoinGroupResponse, Interrupt> {
-        loop {
-            let request = m::JoinGroupRequest {
-                group_id: self.group.name.as_str().into(),
-                session_timeout_ms: 10_000,
-                rebalance_timeout_ms: 10_000,
-                member_id: self.member_id.as_str().into(),
-                protocol_type: PROTOCOL_TYPE.into(),
-                protocols: vec![m::join_group_request::JoinGroupRequestProtocol {
-                    name: ASSIGNOR.into(),
-                    metadata: encode(&m::ConsumerProtocolSubscription {
-                        topics: vec![self.group.topic.as_str().into()],
-                        ..Default::default()
-                    }),
-                }],
-                ..Default::default()
-            };
-            let joined = coordinator.call(&request, JOIN_GROUP).await?;
-            if check(joined.error_code).is_ok() {
-                return Ok(joined);
-            }
-            match check(joined.error_code) {
-                Err(Interrupt::Code(ErrorCode::MemberIdRequired)) => {
-                    self.member_id = joined.member_id.to_string();
-                }
-                other => other?,
-            }
-        }
-    }
-
-    /// The group leader assigns partitions round-robin; returns those of this member.
-    async fn sync(
-        &self,
-        coordinator: &Connection,
-        joined: &m::JoinGroupResponse,
-    ) -> Result<BTreeSet<u8>, Interrupt> {
-        let count = joined.members.len();
-        let assignments = joined.members.iter().enumerate().map(|(at, member)| {
-            let own = (0..self.group.partitions).skip(at).step_by(count.max(1));
-            m::sync_group_request::SyncGroupRequestAssignment {
-                member_id: member.member_id.clone(),
-                assignment: encode(&m::ConsumerProtocolAssignment {
-                    assigned_partitions: vec![m::consumer_protocol_assignment::TopicPartition {
-                        topic: self.group.topic.as_str().into(),
-                        partitions: own.map(i32::from).collect(),
-                    }],
-                    user_data: None,
-                }),
-            }
-        });
-        let request = m::SyncGroupRequest {
-            group_id: self.group.name.as_str().into(),
-            generation_id: joined.generation_id,
-            member_id: self.member_id.as_str().into(),
-            protocol_type: Some(PROTOCOL_TYPE.into()),
-            protocol_name: Some(ASSIGNOR.into()),
-            assignments: assignments.collect(),
-            ..Default::default()
-        };
-        let synced = coordinator.call(&request, SYNC_GROUP).await?;
-        check(synced.error_code)?;
-        let assignment = decode_assignment(&synced.assignment, Limits::default())
-            .map_err(|error| Interrupt::Fatal(format!("invalid assignment: {error}")))?;
-        let topics = assignment.assigned_partitions.into_iter();
-        let partitions = topics.flat_map(|topic| topic.partitions).map(u8::try_from);
-        let partitions = partitions.collect::<Result<_, _>>();
-        partitions.map_err(|_| Interrupt::Fatal("an unknown partition was assigned".to_owned()))
-    }
-
     /// The committed offsets of newly assigned partitions.
     async fn fetch_offsets(
         &self,
@@ -297,31 +151,10 @@ impl Session {
         generation: i32,
         partitions: &BTreeSet<u8>,
     ) -> Result<Positions, Interrupt> {
-        if partitions.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let request = m::OffsetFetchRequest {
-            groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {
-                group_id: self.group.name.as_str().into(),
-                topics: Some(vec![m::offset_fetch_request::OffsetFetchRequestTopics {
-                    name: self.group.topic.as_str().into(),
-                    partition_indexes: partitions.iter().map(|p| i32::from(*p)).collect(),
-                    ..Default::default()
-                }]),
-                ..Default::default()
-            }],
-            require_stable: true,
-            ..Default::default()
-        };
         let (committed, invoked) = (self.group.committed.borrow().clone(), self.stamp());
-        let response = coordinator.call(&request, OFFSET_FETCH).await?;
-        check(response.groups[0].error_code)?;
+        let fetched = self.membership.fetch_offsets(coordinator, partitions);
         let mut positions = BTreeMap::new();
-        for fetched in &response.groups[0].topics[0].partitions {
-            check(fetched.error_code)?;
-            let partition = u8::try_from(fetched.partition_index)
-                .map_err(|_| Interrupt::Fatal(format!("unrequested partition: {fetched:?}")))?;
-            let offset = fetched.committed_offset;
+        for (partition, offset) in fetched.await? {
             self.record(invoked, Outcome::Ok, partition, |at| {
                 Operation::FetchOffset {
                     group: self.group.name.clone(),
@@ -347,7 +180,7 @@ impl Session {
         let request = m::OffsetCommitRequest {
             group_id: self.group.name.as_str().into(),
             generation_id_or_member_epoch: generation,
-            member_id: self.member_id.as_str().into(),
+            member_id: self.membership.member_id.as_str().into(),
             topics: vec![m::offset_commit_request::OffsetCommitRequestTopic {
                 name: self.group.topic.as_str().into(),
                 partitions: vec![m::offset_commit_request::OffsetCommitRequestPartition {
@@ -375,23 +208,8 @@ impl Session {
             reset: false,
         });
         result?;
-        self.group.committed.send_modify(|committed| {
-            let highest = committed.entry(partition).or_insert(position);
-            *highest = position.max(*highest);
-        });
+        self.group.note_commit(partition, position);
         Ok(())
-    }
-
-    async fn leave(&self, coordinator: &Connection) -> Result<(), Interrupt> {
-        let request = m::LeaveGroupRequest {
-            group_id: self.group.name.as_str().into(),
-            members: vec![m::leave_group_request::MemberIdentity {
-                member_id: self.member_id.as_str().into(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        check(coordinator.call(&request, LEAVE_GROUP).await?.error_code)
     }
 
     /// The start of an operation in a consumer's history.
@@ -413,7 +231,7 @@ impl Session {
         let own = Operation::Own {
             group: self.group.name.clone(),
             generation: generation.unsigned_abs(),
-            member: self.member_id.clone(),
+            member: self.membership.member_id.clone(),
             from_ns: self.stamp(),
             partitions: partitions.iter().map(at).collect(),
         };
@@ -439,16 +257,6 @@ impl Session {
                 .ended(*process, invoked, outcome, operation);
         }
     }
-}
-
-/// A message of the consumer protocol in version 0, preceded by that version.
-fn encode(message: &impl Message) -> Bytes {
-    let mut encoder = Encoder::new();
-    let encoded = encoder.write(&0_i16);
-    encoded
-        .and_then(|()| message.encode(&mut encoder, 0))
-        .expect("a topic name and its partitions fit version 0");
-    encoder.finish().into_bytes()
 }
 
 /// Advances the positions past every record that is read. Never returns.

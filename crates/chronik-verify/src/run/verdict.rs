@@ -8,6 +8,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::{FINAL_READER, FIRST_MEMBER};
+use crate::checker::{Decision, decisions};
 use crate::history::{Process, Value};
 use crate::{Anomaly, Entry, History, Operation, Outcome, Violation, check};
 
@@ -52,6 +53,20 @@ pub struct Counts {
     pub commits: u64,
     /// Assignments that group members received.
     pub assignments: u64,
+    /// Present if the run had transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<TransactionCounts>,
+}
+
+/// Transactions, by the result that their producers learned.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct TransactionCounts {
+    /// The commit was acknowledged.
+    pub committed: u64,
+    /// The abort was acknowledged, or the producer was fenced.
+    pub aborted: u64,
+    /// The commit got no response.
+    pub unknown: u64,
 }
 
 /// All anomalies of one kind.
@@ -109,6 +124,11 @@ impl Verdict {
         let operations = Counts::of(history);
         let no_records = || "no record was acknowledged".to_owned();
         let incomplete = incomplete.or_else(|| (operations.acknowledged == 0).then(no_records));
+        let no_commits = || "no transaction was committed".to_owned();
+        let has_no_commits = operations
+            .transactions
+            .is_some_and(|all| all.committed == 0);
+        let incomplete = incomplete.or_else(|| has_no_commits.then(no_commits));
         Self {
             status: match (findings.is_empty(), &incomplete) {
                 (false, _) => Status::Violated,
@@ -164,11 +184,19 @@ fn lost_writes(history: &History) -> Option<Finding> {
             polls.extend(reads.iter().map(|read| ((at, read.offset), index)));
         }
     }
+    let decisions = decisions(&history.entries);
+    let is_committed = |id| matches!(decisions.get(&id), Some(Decision::Committed { .. }));
     let entries = history.entries.iter().enumerate();
     let mut lost = entries.filter_map(|(index, entry)| match &entry.operation {
         Operation::Produce {
-            at, value, offset, ..
-        } if entry.outcome == Outcome::Ok && !values.contains(value) => {
+            at,
+            value,
+            offset,
+            transaction,
+        } if entry.outcome == Outcome::Ok
+            && transaction.is_none_or(is_committed)
+            && !values.contains(value) =>
+        {
             Some((index, at, value, offset))
         }
         _ => None,
@@ -195,6 +223,14 @@ impl Counts {
                 (Operation::CommitOffset { .. }, Outcome::Ok) => counts.commits += 1,
                 (Operation::Own { .. }, _) => counts.assignments += 1,
                 _ => {}
+            }
+        }
+        for decision in decisions(&history.entries).into_values() {
+            let transactions = counts.transactions.get_or_insert_default();
+            match decision {
+                Decision::Committed { .. } => transactions.committed += 1,
+                Decision::Aborted { .. } => transactions.aborted += 1,
+                Decision::Unknown { .. } => transactions.unknown += 1,
             }
         }
         counts
@@ -229,7 +265,27 @@ impl fmt::Display for Evidence {
             Operation::CommitOffset { at, offset, .. } => {
                 write!(f, "committed offset {offset} of {at}: {outcome}")
             }
-            Operation::FetchOffset { at, offset, .. } => match offset {
+            Operation::EndTransaction {
+                transaction,
+                commit,
+            } => {
+                let request = if *commit { "commit" } else { "abort" };
+                write!(
+                    f,
+                    "requested the {request} of transaction {}: {outcome}",
+                    transaction.0
+                )
+            }
+            Operation::AwaitStableOffset {
+                at,
+                high_watermark,
+                last_stable_offset,
+            } => write!(
+                f,
+                "waited for offset {high_watermark} of {at} and found last stable offset {last_stable_offset}"
+            ),
+            Operation::FetchOffset { at, offset, .. }
+            | Operation::FetchTxnOffset { at, offset, .. } => match offset {
                 Some(offset) => write!(f, "fetched committed offset {offset} of {at}"),
                 None => write!(f, "found no committed offset of {at}"),
             },
@@ -245,7 +301,9 @@ impl fmt::Display for Evidence {
                 )
             }
             other @ (Operation::LogEnd { .. }
-            | Operation::EndTransaction { .. }
+            | Operation::Transform { .. }
+            | Operation::CommitTxnOffset { .. }
+            | Operation::EnableCleanup { .. }
             | Operation::GroupLives { .. }) => write!(f, "{other:?}"),
         }
     }
@@ -254,7 +312,7 @@ impl fmt::Display for Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Isolation, Read, TopicPartition};
+    use crate::history::{Isolation, Read, TopicPartition, Transaction};
 
     fn at() -> TopicPartition {
         TopicPartition {
@@ -326,6 +384,34 @@ mod tests {
                 "entry 3, at 3.000 s: the final reader read value 8 from t-0 at offset 0",
             ]
         );
+    }
+
+    #[test]
+    fn the_final_read_lacks_aborted_records_and_a_run_needs_a_commit() {
+        let transaction = |id, commit| {
+            let (transaction, value) = (Transaction(id), Value(id.into()));
+            let produce = Operation::Produce {
+                at: at(),
+                value,
+                offset: Some(id.into()),
+                transaction: Some(transaction),
+            };
+            vec![
+                (1, produce),
+                (
+                    1,
+                    Operation::EndTransaction {
+                        transaction,
+                        commit,
+                    },
+                ),
+            ]
+        };
+        let aborted = verdict(transaction(0, false), None);
+        assert_eq!(aborted.status, Status::Inconclusive);
+        let both = verdict([transaction(0, false), transaction(2, true)].concat(), None);
+        let names: Vec<_> = both.anomalies.iter().map(|a| (a.name, a.count)).collect();
+        assert_eq!(names, [("lost write", 1), ("lost transaction", 1)]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Reads partitions of a workload's topic and records every record.
 //!
-//! A workload deletes nothing and its cluster always recovers, so a failed read is a violation.
+//! The cluster always recovers, so a failed read is a violation, unless retention overtook the reader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use chronik_client::{
     Client, ClientError, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
 };
-use chronik_types::{Offset, PartitionId};
+use chronik_types::{IsolationLevel, Offset, PartitionId};
 use tokio::sync::watch;
 
 use super::{Workload, value};
 use crate::content::identify;
-use crate::history::{Isolation, Operation, Outcome, Read};
+use crate::history::{Cleanup, Isolation, Operation, Outcome, Read};
 
 /// One consumer process of the history.
 pub struct Reader {
@@ -54,6 +54,7 @@ impl Reader {
         let ranges: Vec<_> = ranges.into_iter().map(range).collect();
         let options = FetcherOptions {
             max_wait: Duration::from_millis(200),
+            isolation: workload.isolation,
             ..FetcherOptions::default()
         };
         Ok(Self {
@@ -88,6 +89,11 @@ impl Reader {
                 self.has_failed = true;
                 let text = format!("process {} cannot read: {error}", self.process);
                 let name = match error {
+                    ClientError::OffsetOutOfRange { .. }
+                        if self.workload.cleanup == Some(Cleanup::Delete) =>
+                    {
+                        return None;
+                    }
                     ClientError::OffsetOutOfRange { .. } => "log truncated below a consumer",
                     ClientError::Batch { .. } => "corrupt record",
                     _ => "read failed",
@@ -115,7 +121,10 @@ impl Reader {
         let poll = Operation::Poll {
             at,
             sought: start.map(|start| start.get().unsigned_abs()),
-            isolation: Isolation::ReadUncommitted,
+            isolation: match self.workload.isolation {
+                IsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
+                IsolationLevel::ReadCommitted => Isolation::ReadCommitted,
+            },
             reads: vec![Read {
                 offset,
                 value: value(process, number),

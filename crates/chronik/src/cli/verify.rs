@@ -5,7 +5,8 @@
 use std::time::{Duration, Instant};
 
 use chronik_client::ClientOptions;
-use chronik_verify::run::{Options, Run, Status, Verdict};
+use chronik_types::TransactionVersion;
+use chronik_verify::run::{Options, Run, Status, Transactions, Verdict};
 use chronik_verify::{History, TemporaryTopic};
 use clap::{ArgMatches, Command, value_parser};
 
@@ -45,6 +46,10 @@ pub(super) fn command() -> Command {
             option("consumers", "N", "Members of each group; all but one leave and rejoin regularly")
                 .default_value("2")
                 .value_parser(count(1..=100)),
+            flag("transactions", "Write transactions, which the groups copy exactly once to a second topic"),
+            option("protocol", "1|2", "Transaction protocol, 1 or 2 (KIP-890) [default: both, if the cluster has both]")
+                .requires("transactions")
+                .value_parser(value_parser!(i16).range(1..=2)),
         ])
         .args(load_test::topic_args("6", u8::MAX.into()))
         .args([
@@ -68,8 +73,16 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         consumers: value(args, "consumers"),
         recovery_timeout: value(args, "recovery-timeout"),
         security: target.security.clone(),
+        transactions: args.get_flag("transactions").then(|| Transactions {
+            protocol: args
+                .get_one("protocol")
+                .copied()
+                .map(TransactionVersion::from_level),
+        }),
     };
-    let per_second = f64::from(options.rate) * f64::from(options.groups + 2)
+    // A group that processes a record also records its output, the output's send and its read.
+    let per_group = if options.transactions.is_some() { 5 } else { 1 };
+    let per_second = f64::from(options.rate) * f64::from(options.groups * per_group + 2)
         + f64::from(options.groups * Options::COMMITS_PER_SECOND)
             * f64::from(value::<i32>(args, "partitions"));
     if per_second * options.duration.as_secs_f64() > OPERATIONS_MAX {
@@ -114,6 +127,10 @@ async fn verify(
         .map(|broker| broker.addr.clone())
         .collect();
     let duration = options.duration;
+    let output = options.transactions.as_ref().map(|_| TemporaryTopic {
+        name: Transactions::output_topic(&topic.name),
+        ..topic.clone()
+    });
     let run = Run::new(addresses, &topic, options);
     let work = async {
         if !args.get_flag("quiet") {
@@ -138,6 +155,14 @@ async fn verify(
             ));
         }
         checked
+    };
+    let work = async {
+        match &output {
+            Some(output) => {
+                load_test::with_topic(args, &client, output, &signals, Box::pin(work)).await
+            }
+            None => Box::pin(work).await,
+        }
     };
     load_test::with_topic(args, &client, &topic, &signals, Box::pin(work)).await
 }
@@ -165,9 +190,19 @@ async fn show_progress(
 fn print(out: &mut Output, verdict: &Verdict) -> Outcome {
     let counts = &verdict.operations;
     out.line(&format!(
-        "records   {} acknowledged, {} rejected, {} with unknown outcome, {} reads\ngroups    {} commits, {} assignments",
-        counts.acknowledged, counts.failed, counts.unknown, counts.read, counts.commits, counts.assignments
+        "records   {} acknowledged, {} rejected, {} with unknown outcome, {} reads",
+        counts.acknowledged, counts.failed, counts.unknown, counts.read
     ))?;
+    out.line(&match counts.transactions {
+        Some(all) => format!(
+            "txns      {} committed, {} aborted, {} with unknown outcome",
+            all.committed, all.aborted, all.unknown
+        ),
+        None => format!(
+            "groups    {} commits, {} assignments",
+            counts.commits, counts.assignments
+        ),
+    })?;
     for finding in &verdict.anomalies {
         out.line(&format!(
             "\n{} ({}): {}",

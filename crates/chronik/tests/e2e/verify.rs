@@ -17,6 +17,7 @@ fn start(address: &Reserved, data: &Path) -> Node {
     launcher.listen(address.address);
     launcher.setting("group.initial.rebalance.delay.ms", "0");
     launcher.setting("offsets.topic.num.partitions", "1");
+    launcher.setting("transaction.state.log.num.partitions", "1");
     Node(launcher.start().unwrap())
 }
 
@@ -98,4 +99,32 @@ async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
         ended.stderr.contains("anomalies found: lost write"),
         "{ended:#?}"
     );
+}
+
+#[tokio::test]
+async fn verify_passes_with_transactions_when_a_broker_is_killed() {
+    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
+    let node = start(&address, data.path());
+    let client = connect(&node).await;
+    let options = [
+        "--bootstrap",
+        &node.kafka,
+        "--transactions",
+        "--groups",
+        "1",
+    ];
+    let running = Running::start(dir.path(), VERIFY, &options);
+    wait_for_offset(&client, 30).await;
+    node.kill();
+    let _node = start(&address, data.path());
+    let (_, end) = wait_for_offset(&client, 0).await;
+    wait_for_offset(&client, end + 10).await;
+    running.interrupt();
+
+    let verdict = running.wait().json(0);
+    assert_eq!(verdict["verdict"], "passed", "{verdict}");
+    let committed = &verdict["operations"]["transactions"]["committed"];
+    assert!(committed.as_u64() > Some(2), "{verdict}");
+    assert_eq!(temporary_topics(&client).await, [""; 0]);
+    assert_eq!(client.list_groups().await.unwrap(), []);
 }
