@@ -3,10 +3,18 @@
 //! Stable Rust has the counters but no sanitizer; the fuzzed crates have no `unsafe`. The corpus and
 //! the failing inputs stay in `target/fuzz`.
 
-use crate::process::{cargo, command, create_dir, run_shown_to_end, target};
+use crate::process::{cargo, command, create_dir, root, run_shown_to_end, target};
 use clap::builder::PossibleValuesParser;
 
-const TARGETS: [&str; 5] = ["frames", "requests", "batches", "sasl", "peer"];
+const TARGETS: [&str; 6] = [
+    "frames",
+    "requests",
+    "batches",
+    "sasl",
+    "peer",
+    CERTIFICATES,
+];
+const CERTIFICATES: &str = "certificates";
 
 const RUSTFLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -52,6 +60,10 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
                 "-print_final_stats=1",
             ])
             .arg(corpus);
+        if name == CERTIFICATES {
+            // libFuzzer writes only to the first folder.
+            fuzzer.arg(root().join("crates/chronik-tls/tests/data"));
+        }
         println!("fuzzing {name} for {} s", args.seconds);
         run_shown_to_end(&mut fuzzer).map_err(|why| {
             let program = program.display();
