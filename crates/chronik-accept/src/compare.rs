@@ -19,6 +19,7 @@ mod ratios;
 mod report;
 mod stats;
 mod throughput;
+mod tls;
 mod workload;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ use std::path::Path;
 use crate::{Setup, tools};
 use broker::{Broker, System};
 use throughput::THROUGHPUT;
+use tls::{TLS, TlsFiles};
 use workload::{Runs, Session};
 
 /// The name of this run.
@@ -71,7 +73,7 @@ const CLAIM_PAIRS: usize = 5;
 const CLAIM_WARMUP: u64 = 20_000_000;
 const CLAIM_SECONDS: f64 = 20.5;
 
-const WORKLOADS: [&str; 4] = [THROUGHPUT, "latency", "tail", COMPACTION];
+const WORKLOADS: [&str; 5] = [THROUGHPUT, "latency", "tail", TLS, COMPACTION];
 const COMPACTION: &str = "compaction";
 const COMPACTION_PAIRS: usize = 3;
 /// The pairs after which the bare program runs.
@@ -175,16 +177,18 @@ pub fn run(
         plan.cache_stays = machine::PageCache::new(dir).stays_full()?;
     }
     let runs = Runs::new(&results.join(format!("{}.jsonl", facts.stamp())))?;
-    let chronik = Broker::chronik(setup, dir, results)?;
+    let tls = || TlsFiles::create(setup.chronik(), dir, plan.records);
+    let tls = plan.measures(TLS).then(tls).transpose()?;
+    let chronik = Broker::chronik(setup, dir, results, tls.as_ref())?;
     let mut session = Session::new(&plan, client, dir, runs);
     session.warm(&chronik)?;
     chronik.node.pause()?;
-    let kafka = Broker::kafka(setup, dir, results)?;
+    let kafka = Broker::kafka(setup, dir, results, tls.as_ref())?;
     facts.chronik_flags.clone_from(&chronik.flags);
     facts.kafka_flags.clone_from(&kafka.flags);
     session.warm(&kafka)?;
     kafka.node.pause()?;
-    measure(&plan, &mut session, &[chronik, kafka])?;
+    measure(&plan, &mut session, &[chronik, kafka], tls.as_ref())?;
 
     let old = std::fs::read_to_string(page).unwrap_or_default();
     let text = report::page(&plan, &facts, &session.runs, &old);
@@ -202,7 +206,12 @@ pub fn run(
 }
 
 /// Every workload, in pairs; pair 0 is discarded.
-fn measure(plan: &Plan, session: &mut Session<'_>, brokers: &[Broker; 2]) -> Result<(), String> {
+fn measure(
+    plan: &Plan,
+    session: &mut Session<'_>,
+    brokers: &[Broker; 2],
+    tls: Option<&TlsFiles>,
+) -> Result<(), String> {
     for workload in WORKLOADS.into_iter().filter(|name| plan.measures(name)) {
         for pair in 0..=plan.pairs_of(workload) {
             for system in order(pair) {
@@ -213,6 +222,7 @@ fn measure(plan: &Plan, session: &mut Session<'_>, brokers: &[Broker; 2]) -> Res
                 match workload {
                     THROUGHPUT => session.throughput(broker, pair)?,
                     "latency" => session.latency(broker, pair)?,
+                    TLS => session.tls(broker, tls.expect("the plan has this workload"), pair)?,
                     COMPACTION => session.compaction(broker, pair)?,
                     _ => session.tail(broker, pair)?,
                 }

@@ -14,6 +14,7 @@ mod power;
 mod recovery;
 mod rest;
 mod restart;
+mod security;
 mod start;
 mod transactions;
 mod upgrade;
@@ -123,6 +124,16 @@ const NODE: &[Part] = &[
         name: "windows",
         about: "one fdatasync per commit window",
         run: windows::run,
+    },
+    Part {
+        name: "acls",
+        about: "produce throughput with 10,000 ACLs",
+        run: security::acls,
+    },
+    Part {
+        name: "logins",
+        about: "produce latency beside 1,000 failing logins a second",
+        run: security::logins,
     },
     Part {
         name: "binary",

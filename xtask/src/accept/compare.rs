@@ -13,7 +13,7 @@ pub(crate) struct Compare {
     /// Three pairs and a short warm-up, within 20 minutes; too few for a claim
     #[arg(long)]
     quick: bool,
-    /// Measure only this: throughput, latency, tail or compaction; may be repeated. The page keeps
+    /// Measure only this: throughput, latency, tail, tls or compaction; may be repeated. The page keeps
     /// its other sections
     #[arg(long, value_name = "WORKLOAD")]
     only: Vec<String>,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use chronik_testkit::process::supervised;
 use chronik_testkit::{Launcher, Metrics, Node, Reserved};
 
+use super::tls::TlsFiles;
 use crate::cluster::View;
 use crate::load::in_time;
 use crate::setup::block_on;
@@ -57,7 +58,8 @@ pub(super) struct Broker {
     /// How it differs from its defaults, for the page.
     pub(super) flags: String,
     data_dir: PathBuf,
-    _ports: Vec<Reserved>,
+    /// The plaintext listener, Kafka's controller, and the TLS listener.
+    ports: Vec<Reserved>,
 }
 
 /// Pins a broker to its core and gives it a new log file.
@@ -78,11 +80,24 @@ pub(super) fn on_client_core(program: &Path) -> Command {
 
 impl Broker {
     /// The node with its defaults, but for `CHRONIK_SET`, on an empty directory below `dir`.
-    pub(super) fn chronik(setup: &Setup, dir: &Path, logs: &Path) -> Result<Self, String> {
+    pub(super) fn chronik(
+        setup: &Setup,
+        dir: &Path,
+        logs: &Path,
+        tls: Option<&TlsFiles>,
+    ) -> Result<Self, String> {
         let (system, data_dir) = (System::Chronik, dir.join("chronik"));
         let mut launcher = pinned(Launcher::new(setup.chronik(), &data_dir), system, logs);
         for (setting, value) in CHRONIK_SET {
             launcher.setting(setting, value);
+        }
+        let ports = Reserved::consecutive(3)?;
+        launcher.listen(ports[0].address);
+        if let Some(tls) = tls {
+            launcher.listen(client_listeners(&ports));
+            for (setting, value) in tls.settings() {
+                launcher.setting(setting, value);
+            }
         }
         let node = launcher.start()?;
         node.check_ready()?;
@@ -93,17 +108,39 @@ impl Broker {
                 .map(|(name, value)| format!("{name}={value}"))
                 .join(" "),
             data_dir,
-            _ports: Vec::new(),
+            ports,
         })
     }
 
     /// One combined node with Kafka's defaults, but for `KAFKA_SET`.
-    pub(super) fn kafka(setup: &Setup, dir: &Path, logs: &Path) -> Result<Self, String> {
+    pub(super) fn kafka(
+        setup: &Setup,
+        dir: &Path,
+        logs: &Path,
+        tls: Option<&TlsFiles>,
+    ) -> Result<Self, String> {
         let (system, dir) = (System::Kafka, dir.join("kafka"));
-        let ports = Reserved::consecutive(2)?;
+        let ports = Reserved::consecutive(3)?;
         let address = ports[0].address;
         let hosts = [address.ip().to_string()];
-        let words = kafka::commands(setup, &dir, &hosts, address.port(), &KAFKA_SET)?.concat();
+        let mut set = KAFKA_SET.map(str::to_owned).to_vec();
+        if let Some(tls) = tls {
+            let listeners = format!(
+                "{},CONTROLLER://{}",
+                client_listeners(&ports),
+                ports[1].address
+            );
+            let protocols = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL";
+            set.push(format!("listeners={listeners}"));
+            set.push(format!("advertised.listeners={listeners}"));
+            set.push(format!("listener.security.protocol.map={protocols}"));
+            set.extend(
+                tls.settings()
+                    .map(|(name, value)| format!("{name}={value}")),
+            );
+        }
+        let set: Vec<&str> = set.iter().map(String::as_str).collect();
+        let words = kafka::commands(setup, &dir, &hosts, address.port(), &set)?.concat();
         let (java, args) = words.split_first().ok_or("no command to start Kafka")?;
         let mut launcher = pinned(Launcher::foreign(java), system, logs);
         let node = launcher.listen(address).args(args).spawn()?;
@@ -115,7 +152,7 @@ impl Broker {
             node,
             flags: format!("{}; {}", jvm.join(" "), KAFKA_SET.join(" ")),
             data_dir: dir.join("n1/data"),
-            _ports: ports,
+            ports,
         })
     }
 
@@ -124,7 +161,11 @@ impl Broker {
     }
 
     pub(super) fn bootstrap(&self) -> String {
-        self.node.kafka.clone()
+        self.ports[0].address.to_string()
+    }
+
+    pub(super) fn tls_bootstrap(&self) -> String {
+        self.ports[2].address.to_string()
     }
 
     /// Where the partitions' folders are.
@@ -159,6 +200,13 @@ impl Broker {
             System::Kafka => Ok(None),
         }
     }
+}
+
+fn client_listeners(ports: &[Reserved]) -> String {
+    format!(
+        "PLAINTEXT://{},SSL://{}",
+        ports[0].address, ports[2].address
+    )
 }
 
 /// Waits until a node's metadata lists a broker.

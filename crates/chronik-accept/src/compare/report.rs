@@ -13,6 +13,7 @@ use super::machine::{self, said};
 use super::ratios::{ratios, tables};
 use super::stats::{Agreement, spread};
 use super::throughput::THROUGHPUT;
+use super::tls::{self, TLS};
 use super::workload::Runs;
 use super::{COMPACTION, Plan, WORKLOADS};
 
@@ -77,7 +78,7 @@ struct Section {
     figures: &'static [Figure],
 }
 
-const SECTIONS: [Section; 4] = [
+const SECTIONS: [Section; 5] = [
     Section {
         name: THROUGHPUT,
         workload: THROUGHPUT,
@@ -106,6 +107,16 @@ const SECTIONS: [Section; 4] = [
             ("samples", "samples a run", 0),
             ("window_ms", "journal window, ms", 3),
             ("cpu_per_gb", "CPU-s/GB", 3),
+        ],
+    },
+    Section {
+        name: TLS,
+        workload: TLS,
+        title: "TLS: kcat, 1 KiB in 64 KiB batches on 16 partitions, acks=all",
+        figures: &[
+            ("produce_cpu_per_gb", "CPU-s/GB of producing", 3),
+            ("produce_user_per_gb", "of that in user space", 3),
+            ("consume_cpu_per_gb", "CPU-s/GB of consuming", 3),
         ],
     },
     Section {
@@ -288,6 +299,17 @@ fn targets(section: &str, runs: &Runs) -> Vec<String> {
                 verdict(target, &p50.0, &limits),
             ]
         }
+        TLS => [
+            ("produce", "produce_cpu_per_gb"),
+            ("consume", "consume_cpu_per_gb"),
+        ]
+        .map(|(name, figure)| {
+            let (ours, kafka) = of(figure);
+            let limits: Vec<f64> = kafka.iter().map(|kafka| tls::CPU_MAX * kafka).collect();
+            let target = format!("{name} CPU-s/GB at most {} x Kafka's", tls::CPU_MAX);
+            verdict(&target, &ours, &limits)
+        })
+        .to_vec(),
         _ => Vec::new(),
     };
     lines.into_iter().flatten().collect()

@@ -19,7 +19,7 @@ use super::machine::{PageCache, until_calm};
 use super::throughput::Requests;
 use super::{Plan, create_dir};
 
-const SIZE: u64 = 1024;
+pub(super) const SIZE: u64 = 1024;
 const PARTITIONS: &str = "16";
 const BATCH_BYTES: &str = "65536";
 const TAIL_RATE_MB: &str = "10";
@@ -237,7 +237,12 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn produce(&self, broker: &Broker, topic: &str, records: u64) -> Result<Value, String> {
+    pub(super) fn produce(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        records: u64,
+    ) -> Result<Value, String> {
         let records = records.to_string();
         let shape = ["--partitions", PARTITIONS, "--batch-bytes", BATCH_BYTES];
         let args = [&["--records", &records][..], &shape].concat();

@@ -1,0 +1,136 @@
+//! The workload `tls`: the broker's CPU for producing and consuming over TLS.
+//!
+//! The client is kcat, because the librdkafka of the other workloads is built without TLS. Both brokers
+//! get the same certificate and their default protocol versions and cipher suites.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use super::broker::{Broker, on_client_core};
+use super::workload::{Run, SIZE, Session, measured};
+use crate::tools;
+
+/// The name of the workload and of its section.
+pub(super) const TLS: &str = "tls";
+/// The greatest ratio to Kafka's CPU per GB.
+pub(super) const CPU_MAX: f64 = 0.6;
+
+/// The certificates of both brokers, and the records that kcat sends.
+pub(super) struct TlsFiles {
+    keystore: PathBuf,
+    ca: PathBuf,
+    lines: PathBuf,
+    records: u64,
+}
+
+impl TlsFiles {
+    pub(super) fn create(chronik: &Path, dir: &Path, records: u64) -> Result<Self, String> {
+        if !tools::is_there("kcat", "-V") {
+            return Err("kcat is not installed".to_owned());
+        }
+        let pki = dir.join("pki");
+        tools::run(
+            Command::new(chronik)
+                .args(["tls", "init", "--dir"])
+                .arg(&pki),
+        )?;
+        let lines = dir.join("lines");
+        let write = || {
+            let mut file = BufWriter::new(File::create(&lines)?);
+            let padding = "x".repeat(SIZE as usize - 20);
+            (0..records).try_for_each(|number| writeln!(file, "{number:020}{padding}"))?;
+            file.into_inner()?.sync_all()
+        };
+        write().map_err(|error| format!("{}: {error}", lines.display()))?;
+        Ok(Self {
+            keystore: pki.join("node-localhost.pem"),
+            ca: pki.join("ca.pem"),
+            lines,
+            records,
+        })
+    }
+
+    /// The settings of a broker with a listener named SSL.
+    pub(super) fn settings(&self) -> [(&'static str, String); 2] {
+        [
+            ("ssl.keystore.type", "PEM".to_owned()),
+            ("ssl.keystore.location", self.keystore.display().to_string()),
+        ]
+    }
+
+    fn kcat(&self, broker: &Broker, topic: &str) -> Command {
+        let mut kcat = on_client_core(Path::new("kcat"));
+        kcat.args(["-b", &broker.tls_bootstrap(), "-t", topic]);
+        kcat.args(["-X", "security.protocol=ssl", "-X"]);
+        kcat.arg(format!("ssl.ca.location={}", self.ca.display()));
+        kcat
+    }
+
+    fn produce(&self, broker: &Broker, topic: &str) -> Result<Value, String> {
+        let mut kcat = self.kcat(broker, topic);
+        kcat.args(["-P", "-X", "acks=all", "-X", "batch.size=65536", "-l"]);
+        let began = Instant::now();
+        tools::run(kcat.arg(&self.lines))?;
+        Ok(json!({"seconds": began.elapsed().as_secs_f64()}))
+    }
+
+    /// Reads the topic to its end. It must have the file's records, and `others`.
+    fn consume(&self, broker: &Broker, topic: &str, others: u64) -> Result<Value, String> {
+        let mut kcat = self.kcat(broker, topic);
+        let began = Instant::now();
+        let sizes = tools::run(kcat.args(["-C", "-e", "-q", "-o", "beginning", "-f", "%S\\n"]))?;
+        let size = SIZE.to_string();
+        let read = sizes.lines().filter(|line| *line == size).count() as u64;
+        match self.records + others {
+            expected if expected == read => Ok(json!({"seconds": began.elapsed().as_secs_f64()})),
+            expected => Err(format!("{read} of {expected} records were read back")),
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Writes the file to a new topic and reads it back.
+    pub(super) fn tls(
+        &mut self,
+        broker: &Broker,
+        files: &TlsFiles,
+        pair: usize,
+    ) -> Result<(), String> {
+        // The discarded pair warms the JVM's TLS code, which the plaintext warm-up does not reach.
+        let rounds = match pair {
+            0 => (self.plan.warmup_records / 2 / files.records).max(1),
+            _ => 1,
+        };
+        for round in 0..rounds {
+            let topic = format!("tls-{pair}-{round}");
+            // This creates the topic with its 16 partitions.
+            self.produce(broker, &topic, 1)?;
+            self.fill()?;
+            let written = measured(broker, || files.produce(broker, &topic))?;
+            let read = measured(broker, || files.consume(broker, &topic, 1))?;
+            self.delete(broker, &topic, files.records * SIZE)?;
+            let gb = (files.records * SIZE) as f64 / 1e9;
+            let run = Run {
+                workload: TLS,
+                system: broker.system.name(),
+                pair,
+                figures: vec![
+                    ("produce_cpu_per_gb", written.0.cpu / gb),
+                    ("produce_user_per_gb", written.0.user / gb),
+                    ("consume_cpu_per_gb", read.0.cpu / gb),
+                ],
+            };
+            let raw = json!({
+                "produce": {"cpu": written.0.json(), "client": written.1},
+                "consume": {"cpu": read.0.json(), "client": read.1},
+            });
+            self.runs.add(run, &raw)?;
+        }
+        Ok(())
+    }
+}
