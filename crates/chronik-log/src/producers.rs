@@ -54,6 +54,8 @@ pub(crate) struct Producer {
     last_marker: u64,
     /// Its verification guards from before the marker with this number are invalid.
     guards_from: u64,
+    /// The offset of its last marker. A snapshot does not store it.
+    last_marker_offset: Option<Offset>,
 }
 
 /// One producer as DescribeProducers shows it.
@@ -172,6 +174,7 @@ impl Producers {
             txn_first_offset: None,
             last_marker: 0,
             guards_from: 0,
+            last_marker_offset: None,
         });
         if known.epoch != batch.epoch {
             known.epoch = batch.epoch;
@@ -182,6 +185,7 @@ impl Producers {
         if header.is_control() {
             self.markers += 1;
             (known.last_marker, known.guards_from) = (self.markers, self.markers);
+            known.last_marker_offset = Some(header.last_offset());
             if let Some(control) = control.filter(|control| control.coordinator_epoch >= 0) {
                 known.coordinator_epoch = control.coordinator_epoch;
             }
@@ -288,9 +292,13 @@ impl Producers {
         self.unstable.release(high_watermark);
     }
 
-    /// The last batch of each producer, which compaction keeps.
+    /// The last batch of each producer, which compaction keeps. Without a batch that has a sequence,
+    /// as in `__consumer_offsets`, that is its last marker.
     pub(crate) fn last_batches(&self) -> LastBatches {
-        let last = |known: &Producer| known.batches.back().map(|mark| mark.last_offset);
+        let last = |known: &Producer| {
+            let data = known.batches.back().map(|mark| mark.last_offset);
+            data.or(known.last_marker_offset)
+        };
         self.by_id
             .iter()
             .map(|(id, known)| (*id, (known.epoch, last(known))))

@@ -161,6 +161,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
                 txn_first_offset: (txn_first_offset >= 0).then(|| Offset::new(txn_first_offset)),
                 last_marker: 0,
                 guards_from: 0,
+                last_marker_offset: None,
             },
         );
     }
@@ -247,6 +248,7 @@ mod tests {
                 txn_first_offset: Some(Offset::new(10)),
                 last_marker: 0,
                 guards_from: 0,
+                last_marker_offset: None,
             },
         );
         producers

@@ -182,3 +182,29 @@ async fn compaction_removes_aborted_records_and_then_their_markers_and_ends_earl
     assert_eq!(node.rebuilds(), 0);
     node.check();
 }
+
+/// The batches of `__consumer_offsets` have no sequence, and the first protocol keeps its epoch.
+#[tokio::test(start_paused = true)]
+async fn compaction_removes_the_old_markers_of_a_producer_without_sequences() {
+    let config = LogConfig {
+        delete_retention_ms: 0,
+        ..compacted()
+    };
+    let node = Node::new(config).await;
+    node.plain("first");
+    for _ in 0..10 {
+        node.send((1, 0, -1), node.guard(1, 0, V1)).unwrap();
+        node.end(1, Commit);
+    }
+    for _ in 0..4 {
+        for _ in 0..80 {
+            node.plain("filler");
+        }
+        node.compact().await;
+    }
+    let stored = stored_batches(&node.log).into_iter();
+    let of_producer = stored.filter(|(header, _)| header.is_transactional());
+    let offsets: Vec<_> = of_producer.map(|(header, _)| header.base_offset).collect();
+    assert_eq!(offsets, [19, 20]);
+    node.check();
+}

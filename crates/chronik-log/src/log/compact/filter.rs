@@ -28,8 +28,8 @@ use crate::codec_pool::CodecPool;
 
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
 
-/// The last batch of each producer with state: its epoch, and the last offset of its data, which
-/// is `None` if it only wrote markers.
+/// The last batch of each producer with state: its epoch, and the last offset of its data, or else
+/// of its last marker. If neither is known, every marker of that epoch counts as the last.
 pub(crate) type LastBatches = BTreeMap<ProducerId, (ProducerEpoch, Option<Offset>)>;
 
 /// What becomes of a batch.
