@@ -216,7 +216,7 @@ async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<Er
 /// A partition that this node's metadata lacks may be new, and known to its leader first. It counts as
 /// deleted only behind a read barrier.
 async fn confirm_deleted(node: &Arc<Broker>, batch: &MarkerBatch) -> Vec<ErrorCode> {
-    if !node.wait_for_read_barrier().await {
+    if !node.confirm_metadata().await {
         return Vec::new();
     }
     let image = node.image();

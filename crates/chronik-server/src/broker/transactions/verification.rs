@@ -72,7 +72,7 @@ impl Broker {
     /// The read barrier makes it learn of its successor first, or fails.
     pub(crate) async fn confirm_stable_offsets(self: &Arc<Self>) -> bool {
         let has_transactions = self.image().topic(TRANSACTION_STATE).is_some();
-        !has_transactions || self.wait_for_read_barrier().await
+        !has_transactions || self.confirm_metadata().await
     }
 
     /// `None` if there is no coordinator or it does not respond.
