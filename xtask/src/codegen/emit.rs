@@ -244,7 +244,7 @@ fn emit_message(message: &Message) -> Result<String, String> {
 }
 
 fn is_error(field: &Field) -> bool {
-    field.name == "ErrorCode"
+    matches!(field.name.as_str(), "ErrorCode" | "PartitionErrorCode")
 }
 
 /// The struct a field holds, once or many times.

@@ -81,6 +81,14 @@ impl Wire for AddPartitionsToTxnResult {
     }
 }
 
+impl AddPartitionsToTxnResult {
+    fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {
+        for part in &self.topic_results {
+            part.visit_errors(visit);
+        }
+    }
+}
+
 /// Part of [`AddPartitionsToTxnResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddPartitionsToTxnTopicResult {
@@ -108,6 +116,14 @@ impl Wire for AddPartitionsToTxnTopicResult {
         e.write(&self.results_by_partition)?;
         e.no_tags(v >= 3);
         Ok(())
+    }
+}
+
+impl AddPartitionsToTxnTopicResult {
+    fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {
+        for part in &self.results_by_partition {
+            part.visit_errors(visit);
+        }
     }
 }
 
@@ -141,6 +157,12 @@ impl Wire for AddPartitionsToTxnPartitionResult {
     }
 }
 
+impl AddPartitionsToTxnPartitionResult {
+    fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {
+        visit(self.partition_error_code);
+    }
+}
+
 impl Message for AddPartitionsToTxnResponse {
     const NAME: &'static str = "AddPartitionsToTxnResponse";
     const VERSIONS: RangeInclusive<i16> = 0..=5;
@@ -152,5 +174,11 @@ impl Response for AddPartitionsToTxnResponse {
 
     fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {
         visit(self.error_code);
+        for part in &self.results_by_transaction {
+            part.visit_errors(visit);
+        }
+        for part in &self.results_by_topic_v3_and_below {
+            part.visit_errors(visit);
+        }
     }
 }

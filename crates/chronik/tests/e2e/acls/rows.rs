@@ -238,15 +238,6 @@ fn transaction_coordinator(t: &mut Table) {
         v3_and_below_topics: topics
     });
     t.add(3, &[write(), topic(Write)], add);
-    // `visit_errors` reads only fields named `error_code`, and this version has none.
-    t.0.last_mut().unwrap().outcome = Box::new(|frame: &Bytes| {
-        let response: m::AddPartitionsToTxnResponse = decode(frame, 3);
-        let partition = &response.results_by_topic_v3_and_below[0].results_by_partition[0];
-        match ErrorCode::from_code(partition.partition_error_code).unwrap() {
-            ErrorCode::InvalidProducerIdMapping => Outcome::Allowed,
-            code => Outcome::Denied(code),
-        }
-    });
     let add = with!(AddOffsetsToTxnRequest {
         transactional_id: id(),
         producer_id: -2,
