@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A marker is retried until it is written (I8), and never has two attempts in flight. Each
-//! destination has its own limit of batches in flight, and retries have a separate one, so a node or
-//! partition that does not respond holds up no others. Absent: sending, which is the caller's.
+//! destination has its own limit of batches in flight, and retries have a separate one, so a node
+//! that does not respond holds up no others. A batch ends with its slowest partition. Absent: sending, which is the caller's.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

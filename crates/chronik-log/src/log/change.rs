@@ -21,7 +21,7 @@ use crate::producers::Producers;
 impl PartitionLog {
     /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
     /// log starts within that batch, its start goes down to the batch's base. Returns the
-    /// new log end when the files are cut and a crash cannot bring anything back.
+    /// new log end when the files are cut. In `quorum-fsync` a crash cannot bring anything back then.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
         let (end, done) = {
