@@ -164,7 +164,7 @@ impl Context {
             }
         };
         if self.node.config.authorizer.is_some() {
-            let (acls, used) = (image.acls(), (self.api_key, topic.id));
+            let (acls, used) = (image.acls(), (self.api_key, self.version, topic.id));
             let allowed = &self.connection.allowed_topics;
             if !allowed.lock().contains(acls, &self.principal, used) {
                 self.authorize_topic(topic.name.as_str())?;

@@ -13,8 +13,9 @@ use chronik_types::{Principal, TopicId};
 /// With more topics than this in turn, some are checked against the ACLs every time.
 const TOPICS_MAX: usize = 64;
 
-/// An API and a topic. A topic's id always stands for the same name.
-type Use = (ApiKey, TopicId);
+/// An API, its version and a topic. The rights of AddPartitionsToTxn depend on the version. A topic's
+/// id always stands for the same name.
+type Use = (ApiKey, i16, TopicId);
 
 /// Allocates nothing until a topic is inserted.
 #[derive(Debug, Default)]
@@ -53,7 +54,11 @@ mod tests {
     use super::*;
 
     fn produce(topic: u8) -> Use {
-        (ApiKey::Produce, TopicId::new(Uuid::from_bytes([topic; 16])))
+        (
+            ApiKey::Produce,
+            9,
+            TopicId::new(Uuid::from_bytes([topic; 16])),
+        )
     }
 
     #[test]
@@ -63,7 +68,8 @@ mod tests {
         allowed.insert(&acls, &alice, produce(1));
         assert!(allowed.contains(&acls, &alice, produce(1)));
         assert!(!allowed.contains(&acls, &alice, produce(2)));
-        assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, produce(1).1)));
+        assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, 9, produce(1).2)));
+        assert!(!allowed.contains(&acls, &alice, (ApiKey::Produce, 8, produce(1).2)));
         assert!(!allowed.contains(&acls, &Principal::user("bob"), produce(1)));
         // This is how an image changes its ACLs, here as their only owner.
         Arc::make_mut(&mut acls);
