@@ -33,13 +33,15 @@ const SYSTEM: &[(&str, &[&str])] = &[
     ("node", &["nodejs"]),
     ("npm", &["npm"]),
     ("go", &["golang-go"]),
-    ("chromium", &["chromium"]),
     ("strace", &["strace"]),
     ("mkfs.ext4", &["e2fsprogs"]),
     ("mount", &["mount"]),
     ("setpriv", &["util-linux"]),
     ("faketime", &["faketime"]),
 ];
+
+/// The same for programs that only `verify --full` needs.
+const SYSTEM_FULL: &[(&str, &[&str])] = &[("chromium", &["chromium"])];
 
 /// The interpreter of the client drivers, once it is set up.
 pub(crate) fn clients_python() -> Option<PathBuf> {
@@ -88,7 +90,9 @@ pub(crate) fn run_shown(system: bool) -> Result<(), String> {
 pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
     run_logged(&mut cargo(["fetch", "--locked"]), log, STEP_MAX)?;
     let parts: [(&str, Part); 9] = [
-        ("system packages", &|log| packages(log, system || in_ci())),
+        ("system packages", &|log| {
+            packages(log, system || in_ci(), system)
+        }),
         ("clients of others in Python", &|log| {
             venv(
                 &target().join("clients/venv"),
@@ -140,9 +144,10 @@ fn note(log: &Path, line: &str) -> Result<(), String> {
 }
 
 /// Installs missing system packages, or names them.
-fn packages(log: &Path, install: bool) -> Result<(), String> {
+fn packages(log: &Path, install: bool, is_full: bool) -> Result<(), String> {
+    let wanted = [SYSTEM, if is_full { SYSTEM_FULL } else { &[] }].concat();
     let absent = || {
-        let missing = SYSTEM.iter().filter(|(program, _)| !installed(program));
+        let missing = wanted.iter().filter(|(program, _)| !installed(program));
         let mut packages: Vec<&str> = missing
             .flat_map(|(_, packages)| packages.iter().copied())
             .collect();

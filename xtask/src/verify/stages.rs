@@ -34,7 +34,7 @@ pub(super) const STAGES: &[Stage] = &[
         after: &[],
         is_long: false,
         minutes_max: 15,
-        run: |run| setup::run(&run.log, false),
+        run: |run| setup::run(&run.log, run.is_full && in_ci()),
     },
     Stage {
         name: "fmt",
@@ -157,12 +157,20 @@ pub(super) const STAGES: &[Stage] = &[
         run: doc,
     },
     Stage {
-        name: "variants",
-        about: "the simulation finds each deliberately broken variant",
+        name: "seeds",
+        about: "further seeds of every simulation scenario",
         after: &["build", "simbuild", "sim"],
         is_long: true,
+        minutes_max: 45,
+        run: |run| simulator(run, &["--seeds", "31..130"]),
+    },
+    Stage {
+        name: "variants",
+        about: "the simulation finds each deliberately broken variant",
+        after: &["build", "simbuild", "sim", "seeds"],
+        is_long: true,
         minutes_max: 30,
-        run: variants,
+        run: |run| simulator(run, &["variants"]),
     },
     Stage {
         name: "transactions",
@@ -306,11 +314,10 @@ fn sim(run: &Run, mode: &str) -> Result<(), String> {
     run.cargo(beside_tests("test", &[mode, "-p", "chronik-sim"]))
 }
 
-fn variants(run: &Run) -> Result<(), String> {
-    run.cargo(beside_tests(
-        "run",
-        &["-p", "chronik-sim", "--", "variants"],
-    ))
+fn simulator(run: &Run, args: &[&str]) -> Result<(), String> {
+    let mut simulator = beside_tests("run", &["-p", "chronik-sim", "--"]);
+    simulator.args(args);
+    run.cargo(simulator)
 }
 
 fn clippy(run: &Run) -> Result<(), String> {

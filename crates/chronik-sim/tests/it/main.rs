@@ -104,7 +104,7 @@ fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
     assert!(compacted, "no seed compacts the topic with keys");
 }
 
-// Several tests, so that the cores share them.
+// Two tests, so that the cores share them.
 #[test]
 fn three_nodes_keep_their_promises_through_every_trouble_seeds_1_to_15() {
     assert_clusters_clean(1..=15);
@@ -113,16 +113,6 @@ fn three_nodes_keep_their_promises_through_every_trouble_seeds_1_to_15() {
 #[test]
 fn three_nodes_keep_their_promises_through_every_trouble_seeds_16_to_30() {
     assert_clusters_clean(16..=30);
-}
-
-#[test]
-fn three_nodes_keep_their_promises_through_every_trouble_seeds_31_to_45() {
-    assert_clusters_clean(31..=45);
-}
-
-#[test]
-fn three_nodes_keep_their_promises_through_every_trouble_seeds_46_to_60() {
-    assert_clusters_clean(46..=60);
 }
 
 /// Three nodes with one kind of trouble; whether the log says all of this about it.
