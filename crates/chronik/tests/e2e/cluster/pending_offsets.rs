@@ -3,11 +3,14 @@
 use chronik_protocol::{Request, Response, generated as m};
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
 
+use super::links::with_links;
 use super::{Cluster, in_time, pause, topic};
 use crate::wire::{marker_request, txn_offset_request};
 
 const GROUP: &str = "group";
 const TOPIC: &str = "input";
+const SETTINGS: &str =
+    "offsets.topic.num.partitions = 1\ntransaction.state.log.num.partitions = 3\n";
 
 /// The first error of a response.
 fn error_of(response: &impl Response) -> ErrorCode {
@@ -67,8 +70,8 @@ async fn call<R: Request + 'static>(
     in_time(R::KEY.name(), answered).await
 }
 
-async fn fetch(cluster: &Cluster, live: &[usize], require_stable: bool) -> Result<i64, ErrorCode> {
-    let request = m::OffsetFetchRequest {
+fn fetch_request(require_stable: bool) -> m::OffsetFetchRequest {
+    m::OffsetFetchRequest {
         group_id: GROUP.into(),
         topics: Some(vec![m::offset_fetch_request::OffsetFetchRequestTopic {
             name: TOPIC.into(),
@@ -76,7 +79,11 @@ async fn fetch(cluster: &Cluster, live: &[usize], require_stable: bool) -> Resul
         }]),
         require_stable,
         ..Default::default()
-    };
+    }
+}
+
+async fn fetch(cluster: &Cluster, live: &[usize], require_stable: bool) -> Result<i64, ErrorCode> {
+    let request = fetch_request(require_stable);
     let response = call(cluster, live, (GROUP, 0), (&request, 7)).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.topics[0].partitions[0].committed_offset),
@@ -84,21 +91,18 @@ async fn fetch(cluster: &Cluster, live: &[usize], require_stable: bool) -> Resul
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_are_unstable_through_a_failover_until_their_marker() {
-    let mut cluster = Cluster::start_with(
-        "offsets.topic.num.partitions = 1\ntransaction.state.log.num.partitions = 3\n",
-    );
+/// Returns the group's coordinator, and a transactional id of another node with its producer.
+async fn prepare(cluster: &Cluster) -> (usize, String, (i64, i16)) {
     let all = &[1, 2, 3];
     let client = cluster.client(1).await;
     client.create_topic(&topic(TOPIC, 1)).await.unwrap();
-    let first = coordinator(&cluster, all, (GROUP, 0)).await;
+    let first = coordinator(cluster, all, (GROUP, 0)).await;
     let topics = [TOPIC, CONSUMER_OFFSETS];
     cluster
         .until_all_tell(all, &topics, |told| told.in_sync(3))
         .await;
     let mut id = "t".to_owned();
-    while coordinator(&cluster, all, (&id, 1)).await == first {
+    while coordinator(cluster, all, (&id, 1)).await == first {
         id.push('1');
     }
     let init = m::InitProducerIdRequest {
@@ -106,8 +110,41 @@ async fn offsets_are_unstable_through_a_failover_until_their_marker() {
         transaction_timeout_ms: 600_000,
         ..Default::default()
     };
-    let init = call(&cluster, all, (&id, 1), (&init, 4)).await;
+    let init = call(cluster, all, (&id, 1), (&init, 4)).await;
     let producer = (init.producer_id, init.producer_epoch);
+    (first, id, producer)
+}
+
+#[test]
+fn a_coordinator_that_was_replaced_while_cut_off_returns_no_stable_offset() {
+    with_links("a group coordinator that is cut off", async |links| {
+        let mut cluster = Cluster::linked(links, SETTINGS);
+        cluster.start_all();
+        let (stale, id, producer) = prepare(&cluster).await;
+        assert_eq!(fetch(&cluster, &[1, 2, 3], true).await, Ok(-1));
+        let live = &cluster.others(stale);
+        for other in live {
+            cluster.links().cut(stale, *other).unwrap();
+            cluster.links().cut(*other, stale).unwrap();
+        }
+        let request = txn_offset_request(&id, producer, GROUP, (TOPIC, 5));
+        let response = call(&cluster, live, (GROUP, 0), (&request, 5)).await;
+        assert_eq!(error_of(&response), ErrorCode::None);
+        let connection = cluster.connect(stale).await;
+        let response = connection.call(&fetch_request(true), 7).await.unwrap();
+        assert_eq!(
+            error_of(&response),
+            ErrorCode::CoordinatorNotAvailable,
+            "{response:?}"
+        );
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_are_unstable_through_a_failover_until_their_marker() {
+    let mut cluster = Cluster::start_with(SETTINGS);
+    let all = &[1, 2, 3];
+    let (first, id, producer) = prepare(&cluster).await;
     let commit = async |cluster: &Cluster, live: &[usize], producer, offset, version| {
         let request = txn_offset_request(&id, producer, GROUP, (TOPIC, offset));
         error_of(&call(cluster, live, (GROUP, 0), (&request, version)).await)
