@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-pub(crate) use self::membership::API_VERSIONS;
 use self::membership::Membership;
 pub use self::processor::{Processor, ProcessorOptions};
 pub(crate) use self::session::SESSION_TIMEOUT;
@@ -208,13 +207,7 @@ impl Member {
         let stop = watch::Sender::new(false);
         let session = Session {
             group: Arc::clone(group),
-            membership: Membership {
-                group: Arc::clone(group),
-                addresses,
-                options,
-                timeout: SESSION_TIMEOUT,
-                member_id: String::new(),
-            },
+            membership: Membership::new(group, addresses, options, SESSION_TIMEOUT),
             consumer,
             assignment: sender,
             stop: stop.subscribe(),

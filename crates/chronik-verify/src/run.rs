@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 pub use self::transactions::Transactions;
 pub use self::verdict::{Counts, Evidence, Finding, Status, TransactionCounts, Verdict};
-use crate::group::{API_VERSIONS, Consumer, Group, GroupOptions, Member};
+use crate::group::{Consumer, Group, GroupOptions, Member};
 use crate::history::Process;
 use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Writer};
 
@@ -186,7 +186,7 @@ impl Run {
             let connected = Connection::connect_with(address, self.connection_options()).await;
             let Ok(connection) = connected else { continue };
             connection.negotiate().await?;
-            for (api, version) in API_VERSIONS {
+            for (api, version) in chronik_client::Membership::API_VERSIONS {
                 if connection.pick_at_most(api, version)? != version {
                     return Err(ClientError::Options(
                         "the broker is older than Kafka 3.0: verify it without consumer groups",

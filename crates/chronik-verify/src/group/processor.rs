@@ -81,13 +81,12 @@ impl Processor {
         // The coordinator holds a JoinGroup request for up to the rebalance timeout.
         connection.request_timeout += options.session_timeout;
         Self {
-            membership: Membership {
-                group: Arc::clone(group),
-                addresses: options.addresses.clone(),
-                options: connection,
-                timeout: options.session_timeout,
-                member_id: String::new(),
-            },
+            membership: Membership::new(
+                group,
+                options.addresses.clone(),
+                connection,
+                options.session_timeout,
+            ),
             workload: workload.clone(),
             client,
             producer,
@@ -152,7 +151,7 @@ impl Processor {
         let invoked = self.recorder().stamp();
         let joined = self.membership.join(coordinator).await?;
         let partitions = self.membership.sync(coordinator, &joined).await?;
-        let generation = joined.generation_id;
+        let generation = joined.id;
         let offsets = self.fetch_offsets(coordinator, generation, &partitions);
         let mut reader = self.open_reader(invoked, offsets.await?).await?;
         let membership = self.membership.clone();
@@ -240,7 +239,7 @@ impl Processor {
         let member = GroupMetadata {
             group: group.name.clone(),
             generation: Some(generation),
-            member_id: Some(self.membership.member_id.clone()),
+            member_id: Some(self.membership.member_id()),
             instance_id: None,
         };
         let mut transaction = self.producer.begin().await?;

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::{Connection, Stop};
-use chronik_protocol::generated as m;
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
 
-use super::membership::{Interrupt, Membership, OFFSET_COMMIT, check};
+use super::membership::{Interrupt, Membership};
 use super::{Assignment, Consumer, Group};
 use crate::Reader;
 use crate::history::{Operation, Outcome, TopicPartition};
@@ -48,7 +47,7 @@ impl Session {
             match ended {
                 Ok(()) => break,
                 Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => {
-                    self.membership.member_id.clear()
+                    self.membership.forget_member_id()
                 }
                 // The coordinator recovers or moves.
                 Err(
@@ -80,7 +79,7 @@ impl Session {
             let invoked = self.stamp_assignment();
             let joined = self.membership.join(&coordinator).await?;
             let partitions = self.membership.sync(&coordinator, &joined).await?;
-            let generation = joined.generation_id;
+            let generation = joined.id;
             self.record_assignment(invoked, generation, &partitions);
             let fetched = self.fetch_offsets(&coordinator, generation, &partitions);
             let positions = fetched.await?;
@@ -177,27 +176,11 @@ impl Session {
         partition: u8,
         position: i64,
     ) -> Result<(), Interrupt> {
-        let request = m::OffsetCommitRequest {
-            group_id: self.group.name.as_str().into(),
-            generation_id_or_member_epoch: generation,
-            member_id: self.membership.member_id.as_str().into(),
-            topics: vec![m::offset_commit_request::OffsetCommitRequestTopic {
-                name: self.group.topic.as_str().into(),
-                partitions: vec![m::offset_commit_request::OffsetCommitRequestPartition {
-                    partition_index: partition.into(),
-                    committed_offset: position,
-                    committed_leader_epoch: -1,
-                    committed_metadata: Some("".into()),
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
         let invoked = self.stamp();
-        let result = match coordinator.call(&request, OFFSET_COMMIT).await {
-            Ok(response) => check(response.topics[0].partitions[0].error_code),
-            Err(error) => Err(error.into()),
-        };
+        let commit = self
+            .membership
+            .commit(coordinator, generation, partition, position);
+        let result = commit.await;
         // A coordinator that loses its partition returns an error for a commit that may survive.
         let outcome = result.as_ref().map_or(Outcome::Unknown, |()| Outcome::Ok);
         self.record(invoked, outcome, partition, |at| Operation::CommitOffset {
@@ -231,7 +214,7 @@ impl Session {
         let own = Operation::Own {
             group: self.group.name.clone(),
             generation: generation.unsigned_abs(),
-            member: self.membership.member_id.clone(),
+            member: self.membership.member_id(),
             from_ns: self.stamp(),
             partitions: partitions.iter().map(at).collect(),
         };
