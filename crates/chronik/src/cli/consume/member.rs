@@ -16,7 +16,7 @@ use chronik_client::{
     Membership, MembershipOptions, PartitionRange, Start, Stop,
 };
 use chronik_protocol::ApiKey;
-use chronik_types::{ErrorCode, IsolationLevel, PartitionId};
+use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::cluster::{explain, words};
@@ -42,6 +42,10 @@ pub(super) struct Member {
     stop: Stop,
     options: FetcherOptions,
     assignment: Option<Assignment>,
+    /// The committed offset and the position of each partition when its assignment ended. A slow reader
+    /// of the output makes the session expire before a commit; without this, the same records would be
+    /// printed for ever.
+    printed: BTreeMap<(String, PartitionId), (Option<Offset>, Offset)>,
     /// When the current run of failures began.
     failing_since: Option<Instant>,
 }
@@ -93,6 +97,7 @@ impl Member {
             stop: plan.stop,
             options,
             assignment: None,
+            printed: BTreeMap::new(),
             failing_since: None,
         }
     }
@@ -112,10 +117,10 @@ impl Member {
     fn recover(&mut self, error: ClientError) -> Outcome {
         match (error.code(), &error) {
             (Some(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration), _) => {
-                self.assignment = None;
+                self.revoke();
             }
             (Some(ErrorCode::UnknownMemberId), _) => {
-                self.assignment = None;
+                self.revoke();
                 self.membership.forget_member_id();
             }
             // A rebalance waits for the slowest member, which may take minutes.
@@ -128,6 +133,18 @@ impl Member {
             }
         }
         Ok(())
+    }
+
+    fn revoke(&mut self) {
+        let Some(assignment) = self.assignment.take() else {
+            return;
+        };
+        let printed = assignment.partitions.into_iter().filter_map(|key| {
+            let position = assignment.fetcher.position(&key.0, key.1)?;
+            let committed = assignment.committed.get(&key).copied();
+            Some((key, (committed, position)))
+        });
+        self.printed = printed.collect();
     }
 
     async fn serve(&mut self, printer: &mut Printer) -> Result<(), Interrupt> {
@@ -170,7 +187,7 @@ impl Member {
                 must_rejoin |= counts(&self.client, topics.collect()).await? != assignment.counts;
             }
             if must_rejoin {
-                self.assignment = None;
+                self.revoke();
             }
         }
         Ok(())
@@ -197,10 +214,16 @@ impl Member {
             }
         };
         let partitions: Vec<_> = own.into_iter().collect();
+        let mut starts = committed.clone();
+        for (key, (before, position)) in &self.printed {
+            if committed.get(key) == before.as_ref() {
+                starts.insert(key.clone(), *position);
+            }
+        }
         let mut ranges = Vec::new();
         for of_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
             let ids: Vec<_> = of_topic.iter().map(|(_, id)| *id).collect();
-            ranges.extend(self.ranges(&of_topic[0].0, &ids, &committed).await?);
+            ranges.extend(self.ranges(&of_topic[0].0, &ids, &starts).await?);
         }
         Ok(Assignment {
             generation: generation.id,
