@@ -69,12 +69,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "chronik-verify",
-        &[
-            "chronik-types",
-            "chronik-protocol",
-            "chronik-io",
-            "chronik-client",
-        ],
+        &["chronik-types", "chronik-io", "chronik-client"],
     ),
     (
         "chronik-bench",
