@@ -159,16 +159,17 @@ pub(super) async fn keep_warm<S: ServedShard>(
         if upto == loaded.next {
             continue;
         }
-        if !loaded.is_of(log) {
+        let pause = if loaded.is_of(log) {
+            let (taken, result) = loaded.step(partition, upto, false).await;
+            loaded = taken;
+            result.ok()?;
+            let has_more = loaded.next < upto;
+            if has_more { Duration::ZERO } else { PAUSE }
+        } else {
+            // A corrupt leader epoch, which no checksum covers, fails this check until it is repaired.
             loaded = Loaded::new(settings.clone(), log.offsets().log_start);
-        }
-        let (taken, result) = loaded.step(partition, upto, false).await;
-        loaded = taken;
-        if result.is_err() {
-            return None;
-        }
-        let has_more = loaded.next < upto;
-        let pause = if has_more { Duration::ZERO } else { PAUSE };
+            RETRY
+        };
         tokio::select! {
             biased;
             _ = &mut stop => return Some(loaded),
