@@ -12,6 +12,7 @@
 mod aborted;
 mod cursor;
 mod flight;
+mod headers;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,12 +42,15 @@ pub struct FetcherOptions {
     pub partition_max_bytes: i32,
     /// How large a batch may be once it is opened.
     pub batch_memory_max: usize,
+    /// A batch with a record that has more headers fails with [`BatchError::OverBudget`]. With a
+    /// limit, each batch is decompressed twice.
+    pub headers_max: Option<u32>,
     /// With `read_committed`, a partition ends at its last stable offset, also for [`Start`] and [`Stop`].
     pub isolation: IsolationLevel,
 }
 
 impl Default for FetcherOptions {
-    /// 500 ms, 1 byte, 32 MiB, 4 MiB, 256 MiB, and `read_uncommitted`.
+    /// 500 ms, 1 byte, 32 MiB, 4 MiB, 256 MiB, any number of headers, and `read_uncommitted`.
     fn default() -> Self {
         Self {
             max_wait: Duration::from_millis(500),
@@ -54,6 +58,7 @@ impl Default for FetcherOptions {
             max_bytes: 32 << 20,
             partition_max_bytes: 4 << 20,
             batch_memory_max: 256 << 20,
+            headers_max: None,
             isolation: IsolationLevel::ReadUncommitted,
         }
     }
@@ -335,7 +340,13 @@ impl Fetcher {
                 // A marker is not a record, but it may be compressed: it stays closed.
                 match header.is_control() || is_aborted {
                     true => Ok(None),
-                    false => RecordIter::new(&batch, self.options.batch_memory_max).map(Some),
+                    false => {
+                        let memory_max = self.options.batch_memory_max;
+                        if let Some(headers_max) = self.options.headers_max {
+                            headers::check(&header, &batch, headers_max, memory_max)?;
+                        }
+                        RecordIter::new(&batch, memory_max).map(Some)
+                    }
                 }
             });
             match opened {

@@ -17,6 +17,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
+use axum::response::Response;
 use bytes::Bytes;
 use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
@@ -24,20 +25,28 @@ use chronik_types::NodeId;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::error::ApiError;
 use crate::guard::Options;
+use crate::limits::Limits;
 use crate::node::{LoginError, Node, User};
+use crate::response;
 use crate::sessions::Sessions;
 
 const PREFIX: &str = "/api/v1";
+const BODY_BYTES_MAX: usize = 64 << 10;
 /// Enough for a record of Kafka's default maximum size, in Base64.
-const BODY_BYTES_MAX: usize = 2 << 20;
-const CONCURRENT_MAX: usize = 8;
-/// The time for each of: sending the body, waiting for a turn, and the handler.
+const LARGE_BODY_BYTES_MAX: usize = 2 << 20;
+/// The routes whose body holds a record or a list of partitions.
+const LARGE_BODY_ROUTES: [&str; 4] = [
+    "/topics/{topic}/records",
+    "/topics/{topic}/scan",
+    "/group/reset-preview",
+    "/group/offsets",
+];
+/// The time for sending the body, and for the handler.
 const STEP_TIMEOUT: Duration = Duration::from_secs(18);
 
 type Outcome = Result<Value, ApiError>;
@@ -103,7 +112,7 @@ pub(crate) struct Api {
     pub(crate) options: Options,
     node: Arc<dyn Node>,
     sessions: Sessions,
-    turns: Semaphore,
+    limits: Limits,
     clock: Clock,
 }
 
@@ -125,13 +134,13 @@ impl Api {
             options,
             node,
             sessions: Sessions::default(),
-            turns: Semaphore::new(CONCURRENT_MAX),
+            limits: Limits::new(),
             clock: Clock::real(),
         }
     }
 
-    pub(crate) async fn serve(&self, head: &Parts, body: Body) -> Outcome {
-        let (action, topic) = find_route(head.method.as_str(), head.uri.path())?;
+    pub(crate) async fn serve(&self, head: &Parts, body: Body) -> Result<Response, ApiError> {
+        let (action, topic, body_bytes_max) = find_route(head.method.as_str(), head.uri.path())?;
         let client = self.node.client_address(head);
         let client = client.ok_or_else(|| ApiError::unavailable("the client has no address"))?;
         let authorization = head.headers.get(AUTHORIZATION);
@@ -144,16 +153,17 @@ impl Api {
                 .ok_or(LoginError::Required)?,
             (None, _) => self.node.log_in(head).await?,
         };
+        (self.options).check_access(user.is_authenticated(), client, &head.headers)?;
         let read_only_reason =
             (self.options).read_only_reason(user.is_authenticated(), client, &head.headers);
         let handler = match (action, read_only_reason) {
             (Action::LogIn, _) => {
                 let token = self.sessions.begin(user, client.ip(), self.clock.now());
-                return Ok(json!({ "token": token }));
+                return Ok(response::json(head, &json!({ "token": token })));
             }
             (Action::LogOut, _) => {
                 self.sessions.end(token.unwrap_or_default());
-                return Ok(json!({}));
+                return Ok(response::json(head, &json!({})));
             }
             (Action::Change(_), Some(reason)) => {
                 let text = format!("the console is read-only: {reason}");
@@ -161,10 +171,10 @@ impl Api {
             }
             (Action::Read(handler) | Action::Change(handler), _) => handler,
         };
-        let body = read_body(body).await?;
-        let Ok(_turn) = timeout(STEP_TIMEOUT, self.turns.acquire()).await else {
-            return Err(ApiError::unavailable("the console has too many requests"));
-        };
+        // A slow body holds up only its own user.
+        let _user_turn = self.limits.user_turn(user.principal(), client.ip()).await?;
+        let body = read_body(body, body_bytes_max).await?;
+        let _turn = self.limits.turn().await?;
         let handled = async {
             let call = Call {
                 cluster: Cluster::connect(Arc::clone(&user)).await?,
@@ -179,7 +189,8 @@ impl Api {
         };
         let late = "the cluster did not respond in time; a change may still take effect";
         let outcome = timeout(STEP_TIMEOUT, Box::pin(handled)).await;
-        outcome.unwrap_or_else(|_| Err(ApiError::unavailable(late)))
+        let value = outcome.map_err(|_| ApiError::unavailable(late))??;
+        response::large_json(head, value, &self.limits).await
     }
 }
 
@@ -207,17 +218,17 @@ impl Call {
     }
 }
 
-async fn read_body(body: Body) -> Result<Bytes, ApiError> {
-    match timeout(STEP_TIMEOUT, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    match timeout(STEP_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(_)) | Err(_) => Err(ApiError::invalid(format!(
-            "the request body is incomplete or larger than {BODY_BYTES_MAX} bytes"
+            "the request body is incomplete or larger than {bytes_max} bytes"
         ))),
     }
 }
 
-/// The action of a request, and the topic in its path.
-fn find_route(method: &str, path: &str) -> Result<(Action, String), ApiError> {
+/// The action of a request, the topic in its path, and the limit of its body.
+fn find_route(method: &str, path: &str) -> Result<(Action, String, usize), ApiError> {
     let path = path.strip_prefix(PREFIX).unwrap_or_default();
     let (pattern, topic) = match path.strip_prefix("/topics/") {
         Some(rest) => {
@@ -235,7 +246,11 @@ fn find_route(method: &str, path: &str) -> Result<(Action, String), ApiError> {
         let text = format!("this route has no method {method}");
         ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "NO_SUCH_METHOD", text)
     })?;
-    Ok((route.2, topic))
+    let body_bytes_max = match LARGE_BODY_ROUTES.contains(&route.1) {
+        true => LARGE_BODY_BYTES_MAX,
+        false => BODY_BYTES_MAX,
+    };
+    Ok((route.2, topic, body_bytes_max))
 }
 
 fn decode(text: &str) -> Result<String, ApiError> {

@@ -14,8 +14,8 @@ use chronik_client::{
 };
 use chronik_controller::acl::AclOperation;
 use chronik_io::task::BoxFuture;
-use chronik_protocol::Request;
 use chronik_protocol::generated as m;
+use chronik_protocol::{BatchError, Request};
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use serde_json::{Value, json};
@@ -28,6 +28,10 @@ use crate::node::{NodeRequest, Report, User};
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// With more topics than this, one request for all is cheaper than one for each.
 const SINGLE_LOOKUPS_MAX: usize = 8;
+/// The console reads no batch that is larger after decompression.
+pub(crate) const BATCH_MEMORY_MAX: usize = 32 << 20;
+/// Nor one with a record that has more headers: a header of two bytes takes 2 KB as JSON.
+pub(crate) const HEADERS_MAX: u32 = 10_000;
 
 /// A partition by its topic's name.
 pub(crate) type Place = (String, PartitionId);
@@ -275,6 +279,14 @@ pub(crate) fn describe_error(error: &ClientError) -> String {
             message: Some(message),
             ..
         } if !message.is_empty() && *code != ErrorCode::TopicAuthorizationFailed => message.clone(),
+        ClientError::Batch {
+            offset,
+            error: BatchError::OverBudget,
+            ..
+        } => format!(
+            "the batch at offset {offset} is larger than {} MiB or has a record with more than {HEADERS_MAX} headers",
+            BATCH_MEMORY_MAX >> 20
+        ),
         other => other.to_string(),
     }
 }

@@ -1,4 +1,4 @@
-//! The checks that keep other web sites out, and the rule for who may make changes.
+//! The checks that keep other web sites out, and the rules for who may read and make changes.
 //!
 //! The Host check defeats DNS rebinding, and the Origin check requests from other sites' pages.
 
@@ -25,12 +25,15 @@ pub struct Options {
     pub mode: Mode,
     /// The host names that it is served under, besides IP addresses and `localhost`; `*` is any.
     pub hosts: Vec<String>,
+    /// Whether other machines can reach a Kafka listener of the node without authentication.
+    pub has_open_listener: bool,
 }
 
 /// Who may make changes, if the ACLs allow them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
-    /// Authenticated users, and anonymous ones on loopback.
+    /// Authenticated users, and anonymous ones on loopback. Other anonymous users may read only if
+    /// [`Options::has_open_listener`].
     #[default]
     Auto,
     /// No user.
@@ -76,6 +79,25 @@ impl Options {
         Ok(())
     }
 
+    /// Refuses an anonymous remote client, unless the mode or a Kafka listener admits it.
+    pub(crate) fn check_access(
+        &self,
+        is_authenticated: bool,
+        client: SocketAddr,
+        headers: &HeaderMap,
+    ) -> Result<(), ApiError> {
+        let is_open = self.mode != Mode::Auto || self.has_open_listener;
+        if is_open || is_authenticated || is_local(client, headers) {
+            return Ok(());
+        }
+        let text = "without a login, this node serves its data only on loopback; enable SASL, or set chronik.console.mode to read-only or read-write";
+        Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "REMOTE_NOT_ALLOWED",
+            text,
+        ))
+    }
+
     /// Why a client may not make changes; `None` if it may.
     pub(crate) fn read_only_reason(
         &self,
@@ -83,12 +105,9 @@ impl Options {
         client: SocketAddr,
         headers: &HeaderMap,
     ) -> Option<&'static str> {
-        let is_local = client.ip().is_loopback()
-            && authority(headers).is_some_and(|authority| is_loopback(authority.host()))
-            && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
         match self.mode {
             Mode::ReadOnly => Some("chronik.console.mode is read-only"),
-            Mode::Auto if !is_authenticated && !is_local => Some(
+            Mode::Auto if !is_authenticated && !is_local(client, headers) => Some(
                 "without a login, changes are allowed only on loopback; enable SASL, or set chronik.console.mode=read-write",
             ),
             Mode::Auto | Mode::ReadWrite => None,
@@ -107,6 +126,12 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
+}
+
+fn is_local(client: SocketAddr, headers: &HeaderMap) -> bool {
+    client.ip().is_loopback()
+        && authority(headers).is_some_and(|authority| is_loopback(authority.host()))
+        && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 fn authority(headers: &HeaderMap) -> Option<Authority> {
@@ -139,8 +164,8 @@ mod tests {
     #[test]
     fn only_known_hosts_and_the_own_origin_are_served() {
         let options = Options {
-            mode: Mode::Auto,
             hosts: vec!["kafka.example".to_owned()],
+            ..Options::default()
         };
         let code =
             |headers: &[(&str, &str)]| options.check(&request(headers)).err().map(|e| e.code);
@@ -165,12 +190,36 @@ mod tests {
     }
 
     #[test]
+    fn an_anonymous_remote_user_reads_only_if_the_mode_or_a_kafka_listener_admits_it() {
+        let may_read = |mode, has_open_listener, is_authenticated, client: &str| {
+            let options = Options {
+                mode,
+                has_open_listener,
+                ..Options::default()
+            };
+            let headers = request(&[("host", "localhost")]).headers;
+            options
+                .check_access(is_authenticated, client.parse().unwrap(), &headers)
+                .is_ok()
+        };
+        let remote = "10.0.0.1:1";
+        assert!(!may_read(Mode::Auto, false, false, remote));
+        assert!(may_read(Mode::Auto, false, false, "127.0.0.1:1"));
+        assert!(may_read(Mode::Auto, false, true, remote));
+        assert!(may_read(Mode::Auto, true, false, remote));
+        assert!(may_read(Mode::ReadOnly, false, false, remote));
+        assert!(may_read(Mode::ReadWrite, false, false, remote));
+    }
+
+    #[test]
     fn an_anonymous_user_makes_changes_only_on_loopback_unless_the_mode_says_otherwise() {
         let may_write = |mode, is_authenticated, client: &str, headers: &[(&str, &str)]| {
-            let hosts = Vec::new();
+            let options = Options {
+                mode,
+                ..Options::default()
+            };
             let (client, headers) = (client.parse().unwrap(), request(headers).headers);
-            let reason =
-                Options { mode, hosts }.read_only_reason(is_authenticated, client, &headers);
+            let reason = options.read_only_reason(is_authenticated, client, &headers);
             reason.is_none()
         };
         let (local, remote, host) = ("127.0.0.1:1", "10.0.0.1:1", ("host", "localhost"));

@@ -12,6 +12,7 @@ mod api;
 mod cluster;
 mod error;
 mod guard;
+mod limits;
 mod node;
 mod response;
 mod sessions;
@@ -42,7 +43,7 @@ async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
         (Err(error), _) => response::text(error.status, &error.message),
         (Ok(()), Some(asset)) => asset,
         (Ok(()), None) if is_api => match Box::pin(api.serve(&head, body)).await {
-            Ok(value) => response::json(&head, &value),
+            Ok(response) => response,
             Err(error) => response::error(&head, &error),
         },
         (Ok(()), None) => response::text(axum::http::StatusCode::NOT_FOUND, "no such page"),

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 
+use axum::body::Bytes;
 use axum::http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY,
     WWW_AUTHENTICATE,
@@ -9,11 +10,13 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use chronik_io::task::blocking;
 use flate2::write::GzEncoder;
 use flate2::{Compression, Crc};
 use serde_json::{Value, json};
 
 use crate::error::ApiError;
+use crate::limits::Limits;
 
 const JSON: &str = "application/json";
 /// A smaller body is sent as it is.
@@ -67,6 +70,19 @@ pub(crate) fn json(request: &Parts, value: &Value) -> Response {
     ([(CACHE_CONTROL, "no-store")], body).into_response()
 }
 
+/// Like [`json`], for a value of any size: it is encoded off the node's workers, and counted.
+pub(crate) async fn large_json(
+    request: &Parts,
+    value: Value,
+    limits: &Limits,
+) -> Result<Response, ApiError> {
+    let accepts_gzip = accepts_gzip(request);
+    let encode = move || compress(value.to_string().into_bytes(), accepts_gzip);
+    let (body, is_gzip) = blocking(encode).await;
+    let body = with_headers(JSON, limits.count(body)?, is_gzip);
+    Ok(([(CACHE_CONTROL, "no-store")], body).into_response())
+}
+
 pub(crate) fn error(request: &Parts, error: &ApiError) -> Response {
     let body = json!({ "error": error.code, "message": error.message });
     let mut response = (error.status, json(request, &body)).into_response();
@@ -83,17 +99,34 @@ pub(crate) fn text(status: StatusCode, text: &str) -> Response {
 }
 
 fn encode(request: &Parts, content_type: &'static str, body: Vec<u8>) -> Response {
+    let (body, is_gzip) = compress(body, accepts_gzip(request));
+    with_headers(content_type, body.into(), is_gzip)
+}
+
+fn with_headers(content_type: &'static str, body: Bytes, is_gzip: bool) -> Response {
     let headers = [(CONTENT_TYPE, content_type), (VARY, "accept-encoding")];
+    (
+        headers,
+        is_gzip.then_some([(CONTENT_ENCODING, "gzip")]),
+        body,
+    )
+        .into_response()
+}
+
+fn accepts_gzip(request: &Parts) -> bool {
     let accepted = request.headers.get(ACCEPT_ENCODING);
     let accepted = accepted.and_then(|value| value.to_str().ok());
-    let accepts_gzip = accepted.is_some_and(|list| list.split(',').any(|c| c.trim() == "gzip"));
+    accepted.is_some_and(|list| list.split(',').any(|c| c.trim() == "gzip"))
+}
+
+/// The body to send, and whether it is compressed.
+fn compress(body: Vec<u8>, accepts_gzip: bool) -> (Vec<u8>, bool) {
     if !accepts_gzip || body.len() < COMPRESSED_BYTES_MIN {
-        return (headers, body).into_response();
+        return (body, false);
     }
     let mut encoder = GzEncoder::new(Vec::new(), Compression::new(2));
     let compressed = encoder.write_all(&body).and_then(|()| encoder.finish());
-    let compressed = compressed.expect("writing to memory does not fail");
-    (headers, [(CONTENT_ENCODING, "gzip")], compressed).into_response()
+    (compressed.expect("writing to memory does not fail"), true)
 }
 
 #[cfg(test)]

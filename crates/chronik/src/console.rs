@@ -26,8 +26,15 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
     hosts.extend(advertised.chain(&config.http).map(|own| own.host.clone()));
     hosts.push(chronik_io::host_name());
     hosts.retain(|host| !host.is_empty());
+    // A user is anonymous only if no listener authenticates.
+    let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
+    let options = Options {
+        mode,
+        hosts,
+        has_open_listener,
+    };
     Some(Box::new(move |gateway| {
-        chronik_console::router(Arc::new(Node(gateway)), Options { mode, hosts })
+        chronik_console::router(Arc::new(Node(gateway)), options)
     }))
 }
 

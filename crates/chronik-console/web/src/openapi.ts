@@ -143,7 +143,7 @@ const topic = object({
 });
 
 const bytes = about(
-  "Has `text` if the bytes are UTF-8, else `base64`.",
+  "Has `text` if the bytes are UTF-8 with few control characters, else `base64`.",
   object({ size: integer }, { text: string, base64: string }),
 );
 const newBytes = about("Exactly one of the two.", object({}, { text: string, base64: string }));

@@ -181,6 +181,16 @@ impl Broker {
             .check(&snapshot.stored, address, user, password)
             .await
         {
+            // An HTTP login can begin a console session, which must end when the password changes.
+            Ok(mechanism) if listener.is_none() => {
+                let credential = snapshot.stored.scram(user, mechanism);
+                let key = credential.map(|credential| credential.stored_key.clone());
+                Ok(identity(CredentialSource::Scram(
+                    user.to_owned(),
+                    mechanism,
+                    key,
+                )))
+            }
             Ok(mechanism) => Ok(identity(snapshot.source(user, mechanism))),
             Err(Failure::InvalidCredentials) => Err(self.confirm_failure(&snapshot).await),
             Err(failure) => Err(failure),

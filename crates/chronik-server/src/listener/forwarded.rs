@@ -143,6 +143,10 @@ impl Forwarded {
 /// Serves the request of another node's console.
 pub(super) async fn respond(node: &Arc<Broker>, body: &Bytes) -> Result<Bytes, String> {
     let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
+    // The other node may require no login.
+    if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
+        return Err("the node requires a login".to_owned());
+    }
     forwarded.serve(node).await
 }
 

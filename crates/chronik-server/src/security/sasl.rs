@@ -121,7 +121,8 @@ pub(crate) struct Identity {
 /// Where the credential of a login is kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum CredentialSource {
-    /// The metadata log has it for this user. With its stored key, if the metadata may have been outdated.
+    /// The metadata log has it for this user. With its stored key, if the login was over HTTP or the
+    /// metadata may have been outdated.
     Scram(String, ScramMechanism, Option<SecretBytes>),
     /// The metadata log has the delegation token with this id.
     DelegationToken(String),
@@ -131,7 +132,7 @@ pub(crate) enum CredentialSource {
 
 impl CredentialSource {
     /// Whether the credential was deleted or has expired. A changed password counts only if the login
-    /// may have come after the change.
+    /// was over HTTP or may have come after the change.
     pub(crate) fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
         match self {
             Self::Scram(user, mechanism, unconfirmed) => {

@@ -109,7 +109,17 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
         create(&[("Origin", "http://other.example")]),
         "403 ORIGIN_NOT_ALLOWED"
     );
-    assert_eq!(create(&[("Host", "kafka.example")]), "403 READ_ONLY");
+    assert_eq!(
+        create(&[("Host", "kafka.example")]),
+        "403 REMOTE_NOT_ALLOWED"
+    );
+    let remote = Browser::new(&node, &[("X-Forwarded-For", "192.0.2.1")]);
+    assert_eq!(
+        remote.error("POST /topics/orders/scan", json!({})),
+        "403 REMOTE_NOT_ALLOWED"
+    );
+    let (_, refusal) = local.call("POST /topics", &json!("x".repeat(64 << 10)));
+    assert!(refusal.to_string().contains("larger than 65536 bytes"));
     assert_eq!(create(&[]), "200 none");
     assert_eq!(create(&[]), "409 TOPIC_ALREADY_EXISTS");
     assert_eq!(
@@ -130,8 +140,7 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
             index / 2
         );
     }
-    let remote = Browser::new(&node, &[("Host", "kafka.example")]);
-    let scan = |request| remote.ok("POST /topics/orders/scan", request);
+    let scan = |request| local.ok("POST /topics/orders/scan", request);
     let newest = scan(json!({ "limit": 2, "ranges": [{ "partition": 1 }] }));
     assert_eq!(column(&newest["records"], "offset"), json!([2, 1]));
     assert_eq!(newest["complete"], false);
@@ -169,6 +178,28 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
     let traffic = &local.get("/traffic")["nodes"][0];
     let last_bucket = traffic["produce_latency"].as_array().unwrap().last();
     assert_eq!(last_bucket, Some(&json!([null, 6])), "{traffic}");
+
+    for (name, codec) in [("plain", "producer"), ("packed", "gzip")] {
+        let configs = json!({ "compression.type": codec });
+        local.ok(
+            "POST /topics",
+            json!({ "name": name, "partitions": 1, "configs": configs }),
+        );
+        for count in [10_000, 10_001] {
+            let headers = vec![json!({ "key": { "text": "" } }); count];
+            local.ok(
+                &format!("POST /topics/{name}/records"),
+                json!({ "headers": headers }),
+            );
+        }
+        let scan = local.ok(
+            &format!("POST /topics/{name}/scan"),
+            json!({ "direction": "forward" }),
+        );
+        assert_eq!(column(&scan["records"], "offset"), json!([0]), "{scan}");
+        let error = scan["partitions"][0]["error"].to_string();
+        assert!(error.contains("more than 10000 headers"), "{error}");
+    }
 }
 
 #[test]
@@ -277,8 +308,20 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "{logged}"
     );
 
+    admin.ok("PUT /users?name=alice", json!({ "password": "new-secret" }));
+    assert_eq!(list(&alice), "401 LOGIN_REQUIRED");
+    let alice = Browser::log_in(node, "alice", "new-secret");
+    assert_eq!(list(&alice), "200 none");
     admin.ok("DELETE /users?name=alice", Value::Null);
     assert_eq!(list(&alice), "401 LOGIN_REQUIRED");
     admin.ok("DELETE /session", Value::Null);
     assert_eq!(list(&admin), "401 LOGIN_REQUIRED");
+
+    // The other nodes refuse the anonymous users of a node without a login.
+    drop(cluster.take(3).unwrap());
+    (cluster.launcher_mut(3)).setting("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT");
+    cluster.start(3).unwrap();
+    let denials = Browser::new(cluster.node(3).unwrap(), &[]).get("/denials");
+    let refusals = denials["unavailable"].to_string();
+    assert!(refusals.contains("requires a login"), "{denials}");
 }

@@ -59,11 +59,13 @@ securityContext:
 {{- range until (int (min .Values.voters .Values.replicas)) }}
 {{- $voters = append $voters (printf "%d@%s-%d.%s:9192" . (include "chronik.name" $) . (include "chronik.domain" $)) }}
 {{- end }}
+{{- $service := printf "%s.%s" (include "chronik.name" .) .Release.Namespace }}
 {{- $settings := dict
   "log.dirs" "/var/lib/chronik/data"
   "listeners" (printf "%s://:9092" (include "chronik.protocol" .))
   "chronik.internal.listener" ":9192"
   "chronik.http.listener" ":9080"
+  "chronik.console.hosts" (printf "%s,%s,%s.svc,%s.svc.%s" (include "chronik.name" .) $service $service $service .Values.clusterDomain)
   "chronik.node.id.from.hostname" true
   "chronik.voters" $voters
   "chronik.create.topics" (join "," .Values.topics) }}

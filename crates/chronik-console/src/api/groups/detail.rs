@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Bounds, REBALANCE_STARTED, topic_names};
 use crate::api::{Call, Outcome};
-use crate::cluster::{Place, Position, Unavailable, node_at};
+use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
 use crate::error::ApiError;
 
 /// The lag in time is found for this many partitions, those with the most lag.
@@ -163,7 +163,8 @@ async fn oldest_unread(call: &Call, rows: &[Row<'_>]) -> Result<BTreeMap<Place, 
         max_wait: Duration::from_millis(100),
         max_bytes: 1 << 20,
         partition_max_bytes: 32 << 10,
-        batch_memory_max: 32 << 20,
+        batch_memory_max: BATCH_MEMORY_MAX,
+        headers_max: Some(HEADERS_MAX),
         ..FetcherOptions::default()
     };
     let mut fetcher = Fetcher::open(call.cluster.client.clone(), &ranges, options).await?;

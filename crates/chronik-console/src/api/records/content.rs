@@ -99,7 +99,7 @@ pub(super) fn size(record: &FetchedRecord) -> usize {
 pub(super) fn render(record: &FetchedRecord, is_full: bool) -> (Value, usize) {
     let limit = |preview| if is_full { usize::MAX } else { preview };
     let mut is_truncated = record.headers.len() > limit(PREVIEW_HEADERS);
-    let mut memory = OBJECT_BYTES;
+    let mut memory = OBJECT_BYTES * (1 + record.headers.len().min(limit(PREVIEW_HEADERS)));
     let mut part = |bytes: Option<&Bytes>, preview| {
         let bytes = bytes?;
         is_truncated |= bytes.len() > limit(preview);
@@ -127,15 +127,17 @@ pub(super) fn render(record: &FetchedRecord, is_full: bool) -> (Value, usize) {
     (json, memory)
 }
 
-/// The first bytes, as text if all are UTF-8.
+/// The first bytes, as text if all are UTF-8 and few are control characters, which take six bytes in JSON.
 fn payload(bytes: &[u8], bytes_max: usize) -> Value {
     let end = bytes.len().min(bytes_max);
+    let is_control = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();
+    let is_binary = bytes[..end].iter().filter(is_control).count() > end / 8;
     match str::from_utf8(bytes) {
-        Ok(text) => {
+        Ok(text) if !is_binary => {
             let end = (0..=end).rfind(|end| text.is_char_boundary(*end));
             json!({ "size": bytes.len(), "text": &text[..end.unwrap_or(0)] })
         }
-        Err(_) => json!({ "size": bytes.len(), "base64": STANDARD.encode(&bytes[..end]) }),
+        Ok(_) | Err(_) => json!({ "size": bytes.len(), "base64": STANDARD.encode(&bytes[..end]) }),
     }
 }
 
@@ -175,6 +177,13 @@ mod tests {
         assert_eq!(found("trace=AB"), [true, false, false, true]);
         assert_eq!(found("keyvalue"), [false; 4]);
         assert_eq!(found(""), [true; 4]);
+    }
+
+    #[test]
+    fn text_with_many_control_characters_is_base64() {
+        assert_eq!(payload(&[0; 3], 9), json!({ "size": 3, "base64": "AAAA" }));
+        assert_eq!(payload(b"\t\r\n", 9)["text"], "\t\r\n");
+        assert_eq!(payload(b"one\0null", 9)["text"], "one\0null");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::Scan;
 use super::content::{self, Search};
 use super::lane::{Found, Lane, Window};
 use crate::api::Call;
-use crate::cluster::describe_error;
+use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, describe_error};
 use crate::error::ApiError;
 
 /// No round begins after a scan has taken this time or read these bytes.
@@ -22,7 +22,6 @@ const QUICK_BUDGET: (Duration, usize) = (Duration::from_millis(300), 1 << 20);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(6);
 const MATCHES_MEMORY_MAX: usize = 8 << 20;
 const FETCH_BYTES_MAX: i32 = 2 << 20;
-const BATCH_MEMORY_MAX: usize = 32 << 20;
 const WINDOW_GROWTH: i64 = 8;
 /// What a record costs beside its content, so that empty records use up the budget too.
 const RECORD_OVERHEAD_BYTES: usize = 32;
@@ -109,6 +108,7 @@ impl Scanner<'_> {
             max_bytes: FETCH_BYTES_MAX,
             partition_max_bytes: (partition_bytes + (32 << 10)).min(1 << 20) as i32,
             batch_memory_max: BATCH_MEMORY_MAX,
+            headers_max: Some(HEADERS_MAX),
             isolation: match self.request.read_committed {
                 true => IsolationLevel::ReadCommitted,
                 false => IsolationLevel::ReadUncommitted,

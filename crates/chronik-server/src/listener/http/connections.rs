@@ -121,6 +121,8 @@ async fn serve(
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
+        // A body is kept, not copied, until it is sent: the console counts its memory that long.
+        .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)

@@ -103,7 +103,7 @@ impl ConsoleUser {
         self.is_authenticated
     }
 
-    /// Whether the login's credential still exists and has not expired.
+    /// Whether the login's credential is unchanged and has not expired.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let (image, now) = (self.node.image(), self.node.env.clock.wall());

@@ -76,7 +76,7 @@ pub(in crate::settings) const SETTINGS: &[Setting] = &[
         "chronik.console.mode",
         "auto",
         Kind::Choice(&["auto", "read-only", "read-write", "off"]),
-        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own machine; with read-write, anonymous users can make them from anywhere. ACLs apply in every mode.",
+        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own machine, and so does reading if all Kafka listeners are on loopback. With read-only, anonymous users can read from anywhere; with read-write, they can also make changes. ACLs apply in every mode.",
     ),
     plain(
         "chronik.console.hosts",

@@ -1,0 +1,60 @@
+//! Counts the headers of records before they are decoded: a header of two bytes takes 64 in memory.
+
+use chronik_protocol::{BatchError, BatchHeader, Codec, CodecLimits, recompress};
+
+/// The size of a batch's header.
+const RECORDS_AT: usize = 61;
+
+/// Fails if a record has more than `headers_max` headers. Decoding reports malformed records.
+pub(super) fn check(
+    header: &BatchHeader,
+    batch: &[u8],
+    headers_max: u32,
+    memory_max: usize,
+) -> Result<(), BatchError> {
+    let decompressed;
+    let mut batch = batch;
+    if header.codec()? != Codec::None && header.count > 0 {
+        let limits = CodecLimits {
+            decompressed_bytes: memory_max,
+            ..CodecLimits::NONE
+        };
+        decompressed = recompress(batch, Codec::None.into(), usize::MAX, limits)?;
+        batch = &decompressed[..];
+    }
+    let mut records = batch.get(RECORDS_AT..).unwrap_or_default();
+    while let Some(count) = field(&mut records).and_then(header_count) {
+        if count > i64::from(headers_max) {
+            return Err(BatchError::OverBudget);
+        }
+    }
+    Ok(())
+}
+
+/// The count follows the attributes, two deltas, the key and the value.
+fn header_count(record: &[u8]) -> Option<i64> {
+    let mut rest = record.get(1..)?;
+    varint(&mut rest)?;
+    varint(&mut rest)?;
+    field(&mut rest)?;
+    field(&mut rest)?;
+    varint(&mut rest)
+}
+
+/// Takes bytes that have a length prefix; null is empty.
+fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(varint(bytes)?).unwrap_or(0);
+    let (field, rest) = bytes.split_at_checked(length)?;
+    *bytes = rest;
+    Some(field)
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<i64> {
+    let last = bytes.iter().take(10).position(|byte| *byte < 0x80)?;
+    let (digits, rest) = bytes.split_at(last + 1);
+    *bytes = rest;
+    let zigzag = digits
+        .iter()
+        .rfold(0_u64, |high, digit| (high << 7) | u64::from(digit & 0x7f));
+    Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
+}
