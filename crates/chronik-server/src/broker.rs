@@ -190,9 +190,16 @@ impl Broker {
         caught_up.await.unwrap_or(false)
     }
 
-    /// Like [`Self::wait_for_read_barrier`], for a request that must not fail only because the
-    /// controller is far away.
+    /// Like [`Self::wait_for_read_barrier`], for a response that would be wrong with outdated metadata.
+    /// It waits longer for a distant controller, and a controller asks a majority whether it still leads.
     pub(crate) async fn confirm_metadata(self: &Arc<Self>) -> bool {
+        let confirmed = self.quorum.confirm_own_leadership();
+        if tokio::time::timeout(SLOW_READ_BARRIER_MAX, confirmed)
+            .await
+            .is_err()
+        {
+            return false;
+        }
         self.wait_for_read_barrier().await
             || tokio::time::timeout(SLOW_READ_BARRIER_MAX, self.apply_committed()).await == Ok(true)
     }

@@ -187,6 +187,14 @@ impl QuorumClient {
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
+    /// Returns once a majority has confirmed this node as the leader, or it no longer counts as one. A
+    /// leader that is cut off counts for [`UNHEARD_MAX`], which is time enough to replace and fence it.
+    pub(crate) async fn confirm_own_leadership(&self) {
+        while self.is_led_here() && self.raft.read_barrier().await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
     /// Whether this node leads the metadata log, and is heard by a quorum.
     pub(crate) fn is_led_here(&self) -> bool {
         is_led_here(&self.raft.metrics())
