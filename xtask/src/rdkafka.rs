@@ -1,8 +1,8 @@
 //! The program in `tests/clients/rdkafka`: librdkafka's client suite, loads, and produce's floor.
 //!
 //! It is a workspace of its own, because librdkafka is C and takes a compiler, `make` and a minute;
-//! so each of its checks is asked for here by name. Everything goes below `target/clients/rdkafka`,
-//! always optimised: as a load it must not be what limits a broker.
+//! so each of its checks is asked for here by name. Everything goes below `target/clients/rdkafka`.
+//! Checks use a build without optimisation. Measurements need one with it: a load must not be the limit.
 
 use crate::process::{cargo, command, installed, run_logged, target};
 use std::path::{Path, PathBuf};
@@ -20,24 +20,35 @@ pub(crate) fn missing() -> Option<&'static str> {
     needed.into_iter().find(|program| !installed(program))
 }
 
-/// One of cargo's subcommands on it.
+/// One of cargo's subcommands on it, without optimisation.
 pub(crate) fn cargo_on(subcommand: &str) -> Command {
-    let mut cargo = cargo([subcommand, "--release", "--locked"]);
+    let mut cargo = cargo([subcommand, "--locked"]);
     cargo
         .args(["--manifest-path", MANIFEST, "--target-dir"])
         .arg(folder())
         // librdkafka always builds with debug information, and builds a C++ library that is not used.
-        .envs([("CFLAGS", "-g0"), ("CXXFLAGS", "-g0 -O0")]);
+        .envs([("CFLAGS", "-g0 -O0"), ("CXXFLAGS", "-g0 -O0")]);
     cargo
 }
 
-/// Builds it unless it is built; its path.
+/// Builds it for measurements, and returns its path.
 pub(crate) fn build(log: &Path) -> Result<PathBuf, String> {
+    let mut build = cargo_on("build");
+    build.arg("--release").env("CFLAGS", "-g0");
+    run_build(&mut build, "release", log)
+}
+
+/// Builds it for the client suite, and returns its path.
+pub(crate) fn build_suite(log: &Path) -> Result<PathBuf, String> {
+    run_build(&mut cargo_on("build"), "debug", log)
+}
+
+fn run_build(build: &mut Command, profile: &str, log: &Path) -> Result<PathBuf, String> {
     if let Some(program) = missing() {
         return Err(format!("{program} is not installed"));
     }
-    run_logged(&mut cargo_on("build"), log, BUILD_MAX)?;
-    Ok(folder().join("release/rdkafka-clients"))
+    run_logged(build, log, BUILD_MAX)?;
+    Ok(folder().join(profile).join("rdkafka-clients"))
 }
 
 /// Whether the suite has a test whose name begins with one of these; none means all.
@@ -52,7 +63,7 @@ pub(crate) fn ours(name: &str) -> bool {
 
 /// Runs the tests whose name begins with one of these, or all.
 pub(crate) fn drive(bootstrap: &str, only: &[String], log: &Path) -> Result<(), String> {
-    let mut suite = command(build(log)?);
+    let mut suite = command(build_suite(log)?);
     suite.args(["roundtrip", "--bootstrap", bootstrap]);
     for name in only.iter().filter(|name| ours(name)) {
         suite.args(["--only", name]);

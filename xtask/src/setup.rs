@@ -109,7 +109,7 @@ pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
         ("kafkajs", &foreign::kafkajs),
         ("clients in Go", &foreign::go),
         ("clients around librdkafka", &|log| {
-            rdkafka::build(log).map(drop)
+            rdkafka::build_suite(log).map(drop)
         }),
         ("cargo-deny and ruff", &|log| {
             venv(

@@ -15,7 +15,7 @@ from suites.confluent_groups import GROUPS
 WRITTEN = 3000
 
 
-@test("java.log_compaction_tester", [*GROUPS, "InitProducerId", "IncrementalAlterConfigs"], ["java"], seconds_max=180)
+@test("java.log_compaction_tester", [*GROUPS, "InitProducerId", "IncrementalAlterConfigs"], ["java"], seconds_max=180, long=True)
 def log_compaction_tester(context):
     """Takes half a minute: the tool waits 20 s for more records."""
     tester = Started(context, [*context.java_machine(), "org.apache.kafka.tools.LogCompactionTester",

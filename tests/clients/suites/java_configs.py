@@ -30,13 +30,13 @@ def round_trip(context, target, name, value):
     eventually("the value is gone", lambda: described(context, target)[0].get(name) != value)
 
 
-@test("java.configs_topic", [*NEEDS, "CreateTopics"], PROGRAM, seconds_max=120)
+@test("java.configs_topic", [*NEEDS, "CreateTopics"], PROGRAM, seconds_max=120, long=True)
 def topic(context):
     name = confluent.create_topic(context, "configs")
     round_trip(context, ["--topic", name], "retention.ms", "3600000")
 
 
-@test("java.configs_broker", NEEDS, PROGRAM, seconds_max=180)
+@test("java.configs_broker", NEEDS, PROGRAM, seconds_max=180, long=True)
 def broker(context):
     target = ["--broker", node_id(context)]
     # Longer than the default: the records of other tests are days old.
@@ -46,17 +46,17 @@ def broker(context):
     assert re.search(r"^\s+num.io.threads=8 sensitive=false synonyms={DEFAULT_CONFIG:num.io.threads=8}", text, re.MULTILINE), text
 
 
-@test("java.configs_broker_defaults", NEEDS, PROGRAM, seconds_max=120)
+@test("java.configs_broker_defaults", NEEDS, PROGRAM, seconds_max=120, long=True)
 def broker_defaults(context):
     round_trip(context, ["--entity-type", "brokers", "--entity-default"], "log.roll.ms", "7200000")
 
 
-@test("java.configs_group", [*NEEDS, "ListGroups"], PROGRAM, seconds_max=120)
+@test("java.configs_group", [*NEEDS, "ListGroups"], PROGRAM, seconds_max=120, long=True)
 def group(context):
     round_trip(context, ["--group", context.topic("group")], "consumer.session.timeout.ms", "46000")
 
 
-@test("java.configs_client_metrics", [*NEEDS, "ListConfigResources"], PROGRAM, seconds_max=120)
+@test("java.configs_client_metrics", [*NEEDS, "ListConfigResources"], PROGRAM, seconds_max=120, long=True)
 def client_metrics(context):
     name = context.topic("metrics")
     target = ["--client-metrics", name]
@@ -65,7 +65,7 @@ def client_metrics(context):
     configs(context, "--alter", *target, "--delete-config", "interval.ms")
 
 
-@test("java.configs_loggers", NEEDS, PROGRAM, seconds_max=120)
+@test("java.configs_loggers", NEEDS, PROGRAM, seconds_max=120, long=True)
 def loggers(context):
     target = ["--broker-logger", node_id(context)]
     before = described(context, target)[0]["root"]

@@ -81,7 +81,7 @@ def verifiable_consumers(context, assignor):
     read_everything_once(context, topic, members)
 
 
-@test("java.five_verifiable_consumers", GROUPS, PROGRAM, seconds_max=180)
+@test("java.five_verifiable_consumers", GROUPS, PROGRAM, seconds_max=180, long=True)
 def five_verifiable_consumers(context):
     topic, group = confluent.create_topic(context, "verifiable-five", partitions=10), context.topic("group")
     members = [VerifiableConsumer(context, group, topic) for _ in range(5)]
@@ -89,7 +89,7 @@ def five_verifiable_consumers(context):
 
 
 # Its consumer ends once no group at all has committed for five seconds.
-@test("java.offsets_topic", GROUPS, PROGRAM, seconds_max=90, undisturbed=True)
+@test("java.offsets_topic", GROUPS, PROGRAM, seconds_max=90, undisturbed=True, long=True)
 def offsets_topic(context):
     """What is kept of a group is read by Kafka's own formatters."""
     topic, group = confluent.create_topic(context, "kept"), context.topic("group")
@@ -116,7 +116,7 @@ def offsets_topic(context):
     member.close()
 
 
-@test("java.static_members", GROUPS, PROGRAM, seconds_max=180)
+@test("java.static_members", GROUPS, PROGRAM, seconds_max=180, long=True)
 def static_members(context):
     """A member that comes back within its session has its share again, and the other sees no rebalance. Neither does it when
     one more process comes under the same id, which fences the one before."""
@@ -143,7 +143,7 @@ def static_members(context):
     assert other.rebalances() == rebalances, "the other member saw a rebalance"
 
 
-@test("java.consumer_groups_command", ADMIN, PROGRAM, seconds_max=150)
+@test("java.consumer_groups_command", ADMIN, PROGRAM, seconds_max=150, long=True)
 def consumer_groups_command(context):
     topic, group = confluent.create_topic(context, "groups-command", partitions=2), context.topic("group")
     confluent.produce(context, topic, sample(30))

@@ -74,7 +74,7 @@ def dump_log(context):
     assert not complaints, complaints[:3]
 
 
-@test("java.dump_indexes", RECORDS, PROGRAM, seconds_max=120, files=True)
+@test("java.dump_indexes", RECORDS, PROGRAM, seconds_max=120, files=True, long=True)
 def dump_indexes(context):
     """Of the closed segments: an active one's index is larger than its entries with Kafka."""
     folder, _, _ = written(context)
@@ -114,7 +114,7 @@ def dump_producer_snapshot(context):
     assert len(last) == len(expected) and len(found) <= 5 * len(expected), out
 
 
-@test("java.dump_compacted_log", RECORDS, PROGRAM, seconds_max=150, files=True)
+@test("java.dump_compacted_log", RECORDS, PROGRAM, seconds_max=150, files=True, long=True)
 def dump_compacted_log(context):
     """After compaction every batch and index is still sound, offsets grow, and of each key the last record is there."""
     config = {"segment.bytes": str(SEGMENT_BYTES), "min.cleanable.dirty.ratio": "0.01"}

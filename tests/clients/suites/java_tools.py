@@ -47,7 +47,7 @@ def add_partitions(context):
     eventually("four partitions", lambda: confluent.led(context, topic, 4))
 
 
-@test("java.get_offset_shell", RECORDS, PROGRAM, seconds_max=90)
+@test("java.get_offset_shell", RECORDS, PROGRAM, seconds_max=90, long=True)
 def get_offset_shell(context):
     topic = confluent.create_topic(context, "offset-shell", partitions=2)
     confluent.produce(context, topic, sample(90), partition=1)

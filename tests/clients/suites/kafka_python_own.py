@@ -38,7 +38,7 @@ def left_out(context, source):
 
 
 # They give answers half a second, and move a partition, which other tests would see.
-@test("kafka_python_own", [*RECORDS, *GROUPS], each=FILES, installed=INSTALLED, seconds_max=SECONDS_MAX, undisturbed=True)
+@test("kafka_python_own", [*RECORDS, *GROUPS], each=FILES, installed=INSTALLED, seconds_max=SECONDS_MAX, undisturbed=True, long=True)
 def own(context, file):
     path = f"test/integration/test_{file}_integration.py"
     with open(os.path.join(INSTALLED, path), encoding="utf-8") as source:

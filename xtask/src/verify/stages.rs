@@ -25,7 +25,7 @@ pub(super) struct Stage {
 
 /// Downloads overlap the builds. No compiler runs beside the process tests: they use session timeouts
 /// of two seconds, which a sync behind a compiler's writes can exceed. The simulation writes nothing,
-/// and takes the CPU time that they leave. Then the client suites run, and clippy and rustdoc fill
+/// and takes the CPU time that they leave. Then the client suites run, and clippy fills
 /// the gaps at low priority. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
@@ -152,7 +152,7 @@ pub(super) const STAGES: &[Stage] = &[
         name: "doc",
         about: "rustdoc without a warning",
         after: &["build", "clippy"],
-        is_long: false,
+        is_long: true,
         minutes_max: 25,
         run: doc,
     },
