@@ -70,7 +70,7 @@ pub(crate) fn json(request: &Parts, value: &Value) -> Response {
     ([(CACHE_CONTROL, "no-store")], body).into_response()
 }
 
-/// Like [`json`], for a value of any size: it is encoded off the node's workers, and counted.
+/// Like [`json()`], for a value of any size: it is encoded off the node's workers, and counted.
 pub(crate) async fn large_json(
     request: &Parts,
     value: Value,
