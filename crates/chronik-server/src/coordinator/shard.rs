@@ -264,8 +264,10 @@ impl<S: ServedShard> Serving<S> {
         let appended = self.append(now, &decision, guard);
         let (outcome, committed) = match appended {
             Ok(committed) => (Ok(()), committed),
-            // A fenced producer or coordinator is no fault of this node.
-            Err(rejected @ AppendFailed::Rejected(_)) => (Err(rejected), None),
+            // A fenced producer or a change of leader is no fault of this node.
+            Err(failed @ (AppendFailed::Rejected(_) | AppendFailed::NotLeader)) => {
+                (Err(failed), None)
+            }
             Err(failed) => {
                 let event = ShardEvent::AppendFailed { reason: failed };
                 S::log_event(self.partition.partition, event);
