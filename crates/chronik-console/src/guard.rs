@@ -21,7 +21,7 @@ const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 /// The console's settings.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Who may make changes.
+    /// The value of `chronik.console.mode`.
     pub mode: Mode,
     /// The host names that it is served under, besides IP addresses and `localhost`; `*` is any.
     pub hosts: Vec<String>,
@@ -29,7 +29,7 @@ pub struct Options {
     pub has_open_listener: bool,
 }
 
-/// Who may make changes, if the ACLs allow them.
+/// Which clients may read and make changes, if the ACLs allow it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
     /// Authenticated users, and anonymous ones on loopback. Other anonymous users may read only if
