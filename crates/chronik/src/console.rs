@@ -93,7 +93,6 @@ impl chronik_console::User for User {
             NodeRequest::Report(Report::Denials) => ConsoleRequest::Denials,
             NodeRequest::Report(Report::Followers) => ConsoleRequest::Followers,
         };
-        let user = self.0.clone();
-        Box::pin(async move { user.send(to, request).await })
+        self.0.send(to, request)
     }
 }

@@ -69,10 +69,12 @@ pub(super) fn with_json_and_bootstrap(command: Command) -> Command {
 }
 
 /// Runs a command that talks to a cluster.
-pub(super) fn run<F>(command: F) -> Outcome
-where
-    F: Future<Output = Outcome>,
-{
+pub(super) fn run(command: impl Future<Output = Outcome>) -> Outcome {
+    run_erased(std::pin::pin!(command))
+}
+
+/// Not generic: tokio compiles each type of future that it blocks on three times.
+fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

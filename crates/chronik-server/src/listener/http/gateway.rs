@@ -11,6 +11,7 @@ use axum::Router;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use chronik_io::task::BoxFuture;
 use chronik_types::{NodeId, Principal};
 
 use super::Pages;
@@ -56,7 +57,15 @@ impl Gateway {
 
     /// Identifies a client as the node's own routes do: by its `Authorization` header, by its
     /// certificate, or as anonymous if no listener authenticates.
-    pub async fn log_in(&self, request: &Parts) -> Result<ConsoleUser, LoginError> {
+    #[must_use]
+    pub fn log_in<'a>(
+        &'a self,
+        request: &'a Parts,
+    ) -> BoxFuture<'a, Result<ConsoleUser, LoginError>> {
+        Box::pin(self.identify(request))
+    }
+
+    async fn identify(&self, request: &Parts) -> Result<ConsoleUser, LoginError> {
         let client = request.extensions.get::<Client>();
         let Some((node, client)) = self.0.node.get().zip(client) else {
             let stage = self.0.health.stage();
@@ -134,12 +143,19 @@ impl ConsoleUser {
     }
 
     /// Has a node serve a request of this user. The error is the reason why there is no response.
-    pub async fn send(&self, to: NodeId, request: ConsoleRequest) -> Result<Bytes, String> {
+    /// Boxed, or the caller's crate would compile every request handler again.
+    #[must_use]
+    pub fn send(
+        &self,
+        to: NodeId,
+        request: ConsoleRequest,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let node = Arc::clone(&self.node);
         let forwarded = Forwarded {
             principal: self.identity.principal.clone(),
             peer: self.peer,
             request,
         };
-        Box::pin(forwarded.send(&self.node, to)).await
+        Box::pin(async move { forwarded.send(&node, to).await })
     }
 }

@@ -140,13 +140,14 @@ impl RequestQuota {
     pub(crate) fn timed<T>(quota: Option<&Self>, work: impl FnOnce() -> T) -> T {
         let is_limited =
             |quota: &&Self| quota.limits[QuotaKey::RequestPercentage as usize].is_some();
-        let Some(quota) = quota.filter(is_limited) else {
-            return work();
-        };
-        let started = quota.quotas.clock.now();
+        let timer = quota.filter(is_limited);
+        let timer = timer.map(|quota| (quota, quota.quotas.clock.now()));
+        // One call, because `work` is inlined at each.
         let result = work();
-        let elapsed = quota.quotas.clock.now().since(started);
-        quota.state.lock().thread_time += elapsed;
+        if let Some((quota, started)) = timer {
+            let elapsed = quota.quotas.clock.now().since(started);
+            quota.state.lock().thread_time += elapsed;
+        }
         result
     }
 
