@@ -24,6 +24,8 @@ use super::time::{parse_duration, parse_time};
 use super::{Failure, Outcome, cluster, partitions};
 use cluster::explain;
 
+const INTERRUPTED: &str = "before the interruption";
+
 pub(super) fn command() -> Command {
     let flag = |name: &'static str, help: &'static str| {
         Arg::new(name)
@@ -276,6 +278,11 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     let printed = printer.printed;
     match in_time {
         Some(Err(failure)) => Err(failure),
+        Some(Ok(INTERRUPTED)) if plan.count.is_none() && plan.stop != Stop::Never => {
+            let text =
+                format!("interrupted before the end of the topic; {printed} records were printed");
+            Err(Failure::new(ExitCode::Failure, text))
+        }
         Some(Ok(end)) => enough(&plan, printed, end),
         // Following for a limited time is complete when the time is over.
         None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
@@ -328,7 +335,7 @@ async fn read(
         let member = member.insert(Member::new(client, group, topics, plan, options));
         return tokio::select! {
             biased;
-            () = signals.wait_for(1) => Ok("before the interruption"),
+            () = signals.wait_for(1) => Ok(INTERRUPTED),
             read = member.read(printer) => read.map(|()| END),
         };
     }

@@ -93,18 +93,9 @@ fn the_newest_records_of_several_topics_are_printed_and_old_ones_trimmed() {
 struct Member(Child, Lines<BufReader<ChildStdout>>);
 
 impl Member {
-    fn start(node: &Node) -> Self {
+    fn start(node: &Node, end: &str) -> Self {
         let mut command = Command::new(BINARY);
-        command.args([
-            "consume",
-            "orders",
-            "-g",
-            "g",
-            "--timeout",
-            "2m",
-            "-b",
-            &node.kafka,
-        ]);
+        command.args(["consume", "orders", "-g", "g", end, "-b", &node.kafka]);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Self(child, lines)
@@ -122,6 +113,30 @@ impl Drop for Member {
     }
 }
 
+fn wait_for_group(node: &Node, state: &str, members: usize) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut group = Value::Null;
+    while group["state"] != state || group["members"].as_array().unwrap().len() != members {
+        assert!(Instant::now() < deadline, "{group}");
+        std::thread::sleep(Duration::from_millis(100));
+        group = parsed(node.get("/groups/g").split_once("\r\n\r\n").unwrap().1)["groups"][0].take();
+    }
+}
+
+#[test]
+fn a_member_that_is_interrupted_before_the_requested_end_fails() {
+    let dir = data_dir();
+    let node = start(&dir);
+    produce(&node, "orders", &[(0, 90)]);
+    let paused = Member::start(&node, "--timeout=2m");
+    wait_for_group(&node, "Stable", 1);
+    kill_process(Pid::from_child(&paused.0), Signal::STOP).unwrap();
+    let mut waiting = Member::start(&node, "--exit-at-end");
+    wait_for_group(&node, "PreparingRebalance", 2);
+    kill_process(Pid::from_child(&waiting.0), Signal::INT).unwrap();
+    assert_eq!(ended(&mut waiting.0), Some(1));
+}
+
 #[test]
 fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions() {
     let dir = data_dir();
@@ -131,14 +146,8 @@ fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions
     assert_eq!(run("consume orders -g g --from-beginning -n 2"), "90\n80\n");
     assert_eq!(run("consume orders -g g --from-beginning -e"), "70\n");
 
-    let mut members = [Member::start(&node), Member::start(&node)];
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let mut state = Value::Null;
-    while state["state"] != "Stable" || state["members"].as_array().unwrap().len() != 2 {
-        assert!(Instant::now() < deadline, "{state}");
-        std::thread::sleep(Duration::from_millis(100));
-        state = parsed(node.get("/groups/g").split_once("\r\n\r\n").unwrap().1)["groups"][0].take();
-    }
+    let mut members = [(); 2].map(|()| Member::start(&node, "--timeout=2m"));
+    wait_for_group(&node, "Stable", 2);
     produce(&node, "orders", &[(0, 20), (1, 10)]);
     let printed: BTreeSet<_> = members.iter_mut().map(Member::next).collect();
     assert_eq!(printed, ["10", "20"].map(String::from).into());
