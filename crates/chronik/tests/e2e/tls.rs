@@ -322,7 +322,7 @@ async fn https_has_its_own_key_store_whose_expiry_is_logged_and_whose_password_i
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_a_login_for_the_http_pages() {
+async fn a_client_certificate_is_a_login_for_the_http_pages_and_the_console() {
     let dir = data_dir();
     let pki = init(dir.path(), "pki", &["--client", "ada"]);
     let settings = [
@@ -331,15 +331,20 @@ async fn a_client_certificate_is_a_login_for_the_http_pages() {
         "listener.name.chronik.http.ssl.client.auth=requested",
     ];
     let node = start(dir.path(), &pki, "SSL://127.0.0.1:0", &settings);
-    for (keystore, status) in [(None, "401"), (Some(pki.join("client-ada.pem")), "200")] {
-        let mut stream = connect(&node.http, &client(&pki, keystore)).await.unwrap();
-        stream
-            .write_all(b"GET /groups HTTP/1.1\r\n\r\n")
-            .await
-            .unwrap();
-        let mut page = String::new();
-        stream.read_to_string(&mut page).await.unwrap();
-        assert_eq!(page.split(' ').nth(1), Some(status), "{page}");
+    for path in ["/groups", "/api/v1/session"] {
+        for (keystore, status) in [(None, "401"), (Some(pki.join("client-ada.pem")), "200")] {
+            let mut stream = connect(&node.http, &client(&pki, keystore)).await.unwrap();
+            let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut page = String::new();
+            stream.read_to_string(&mut page).await.unwrap();
+            assert_eq!(page.split(' ').nth(1), Some(status), "{page}");
+            assert_eq!(
+                page.contains("CN=ada"),
+                (path, status) == ("/api/v1/session", "200"),
+                "{page}"
+            );
+        }
     }
 }
 

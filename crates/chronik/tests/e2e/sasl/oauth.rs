@@ -73,8 +73,10 @@ fn a_token_logs_in_over_sasl_and_http_and_a_bad_one_gets_the_error_of_the_rfc() 
     );
     assert!(!insistent.is_served());
 
-    assert_eq!(status(&node, "/groups", &format!("Bearer {good}")), 200);
-    assert_eq!(status(&node, "/groups", &format!("Bearer {foreign}")), 401);
+    for path in ["/groups", "/api/v1/topics"] {
+        assert_eq!(status(&node, path, &format!("Bearer {good}")), 200);
+        assert_eq!(status(&node, path, &format!("Bearer {foreign}")), 401);
+    }
     let signatures = [&good, &foreign].map(|token| token.rsplit_once('.').unwrap().1);
     assert_shows_none_of(node, &signatures);
 }
