@@ -27,6 +27,15 @@ class Packages(Case):
         complete = f"source {script}; COMP_WORDS=(chronik hea); COMP_CWORD=1; _chronik chronik hea; echo $COMPREPLY"
         self.assertEqual(run("bash", "-c", complete), "health\n")
 
+    def test_the_tarball_and_the_image_have_the_licences_of_the_linked_code(self) -> None:
+        path = "share/doc/chronik/THIRD-PARTY-NOTICES"
+        notices = (self.unpack_tarball() / path).read_text()
+        self.assertEqual((Engine(self).root / "usr" / path).read_text(), notices)
+        self.assertRegex(notices, r"(?m)^tokio \S+: MIT$")
+        for text in ["Tokio Contributors", "For Zstandard software", "GNU LESSER GENERAL PUBLIC LICENSE"]:
+            self.assertIn(text, notices)
+        self.assertNotIn("proptest", notices)
+
     def test_the_debian_package_runs_its_unit_and_keeps_the_data_when_purged(self) -> None:
         self.needs("dpkg", "systemd-analyze", "setpriv")
         for name in ["etc", "usr", "var"]:

@@ -6,6 +6,7 @@
 
 mod deb;
 mod image;
+mod notices;
 
 use crate::process::{
     built, cargo, command, create_dir, root, run_logged, run_shown_to_end, target,
@@ -32,11 +33,15 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "zsh/vendor-completions/_chronik"),
 ];
 
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
+
 /// What all packages are made from.
 struct Release {
     binary: PathBuf,
     /// Empty for a static binary.
     libraries: Vec<PathBuf>,
+    /// The text of the file [`NOTICES`].
+    notices: String,
     version: String,
     /// The name that Debian and OCI use.
     arch: &'static str,
@@ -129,6 +134,7 @@ impl Release {
             .filter(|word| word.starts_with('/'));
         Ok(Self {
             libraries: paths.map(PathBuf::from).collect(),
+            notices: notices::text()?,
             version: version.to_owned(),
             arch: match std::env::consts::ARCH {
                 "x86_64" => "amd64",
@@ -157,6 +163,7 @@ impl Release {
         for name in ["LICENSE", "README.md", "CHANGELOG.md"] {
             copy(&root().join(name), &doc.join(name))?;
         }
+        write(&doc.join(NOTICES), &self.notices)?;
         for name in ["chronik.service", "chronik.toml"] {
             copy(
                 &deploy("debian").join(name),

@@ -5,7 +5,7 @@
 //! manifest.json ─► the same configuration and layer, for `docker load` before version 25
 //! ```
 
-use super::{Release, copy, deploy, failed, output, write};
+use super::{NOTICES, Release, copy, deploy, failed, output, write};
 use crate::process::{command, create_dir, root};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -79,8 +79,9 @@ fn layer(release: &Release) -> Result<PathBuf, String> {
     }
     let config = tree.join("etc/chronik/chronik.toml");
     copy(&deploy("image/chronik.toml"), &config)?;
-    let license = tree.join("usr/share/doc/chronik/LICENSE");
-    copy(&root().join("LICENSE"), &license)?;
+    let doc = tree.join("usr/share/doc/chronik");
+    copy(&root().join("LICENSE"), &doc.join("LICENSE"))?;
+    write(&doc.join(NOTICES), &release.notices)?;
     let passwd = format!("chronik:x:{USER}:{USER}::/{VOLUME}:/sbin/nologin\n");
     write(&tree.join("etc/passwd"), passwd)?;
     write(&tree.join("etc/group"), format!("chronik:x:{USER}:\n"))?;
