@@ -125,7 +125,12 @@ fn build_for_foreign_load(args: &Args) -> Result<PathBuf, String> {
     if !args.no_build {
         run_shown_to_end(cargo(["build", "--locked", "--bin=accept"]).args(PACKAGES))?;
     }
-    if let Some(path) = &args.binary {
+    release_or(args.binary.as_deref())
+}
+
+/// The given binary, or this checkout's release binary, which is built first.
+pub(crate) fn release_or(binary: Option<&Path>) -> Result<PathBuf, String> {
+    if let Some(path) = binary {
         return existing(path);
     }
     run_shown_to_end(&mut cargo([

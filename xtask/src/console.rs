@@ -2,6 +2,7 @@
 //! file pins. The built pages are committed, so `cargo build` needs none of this. The tools run
 //! in a copy of the sources below `target/`.
 
+use crate::accept::release_or;
 use crate::foreign::{copy, same};
 use crate::process::{
     built, cargo, command, create_dir, installed, root, run_logged, run_shown_to_end, target,
@@ -33,6 +34,12 @@ pub(crate) enum Console {
         #[arg(long)]
         screenshots: bool,
     },
+    /// Measure the cost of a live tail, and the pages of a cluster with 5,000 topics
+    Measure {
+        /// Measure this binary instead of building the release binary
+        #[arg(long, value_name = "PATH")]
+        binary: Option<PathBuf>,
+    },
 }
 
 pub(crate) fn run(what: &Console) -> Result<(), String> {
@@ -50,6 +57,10 @@ pub(crate) fn run(what: &Console) -> Result<(), String> {
                 test.env("CONSOLE_SCREENSHOTS", target().join("screenshots"));
             }
             run_shown_to_end(&mut test)
+        }
+        Console::Measure { binary } => {
+            let binary = release_or(binary.as_deref())?;
+            run_shown_to_end(&mut on_nodes("measure", &binary))
         }
     }
 }
@@ -81,10 +92,14 @@ pub(crate) fn check() -> Command {
 
 /// The browser tests, against the debug binary.
 pub(crate) fn browser_tests() -> Command {
-    let mut test = script("test");
-    test.env("CONSOLE_BINARY", built("debug", "chronik"));
-    test.env("CONSOLE_WORK", target().join("tmp"));
-    test
+    on_nodes("test", &built("debug", "chronik"))
+}
+
+fn on_nodes(name: &str, binary: &Path) -> Command {
+    let mut script = script(name);
+    script.env("CONSOLE_BINARY", binary);
+    script.env("CONSOLE_WORK", target().join("tmp"));
+    script
 }
 
 fn script(name: &str) -> Command {

@@ -1,7 +1,7 @@
 //! `cargo xtask compare`: builds what the acceptance run `compare` needs, and starts it.
 
-use super::{COMPARE, runs, write_results};
-use crate::process::{built, cargo, run_shown_to_end, tail, target};
+use super::{COMPARE, release_or, runs, write_results};
+use crate::process::{cargo, run_shown_to_end, tail, target};
 use crate::{rdkafka, setup};
 use std::path::PathBuf;
 
@@ -68,19 +68,7 @@ impl Compare {
 }
 
 pub(crate) fn run_compare(args: &Compare) -> Result<(), String> {
-    let binary = match &args.binary {
-        Some(binary) => binary.clone(),
-        None => {
-            run_shown_to_end(&mut cargo([
-                "build",
-                "--release",
-                "--locked",
-                "-p",
-                "chronik",
-            ]))?;
-            built("release", "chronik")
-        }
-    };
+    let binary = release_or(args.binary.as_deref())?;
     // The load comes from the librdkafka client, so `accept` itself needs no optimisation.
     run_shown_to_end(&mut cargo(["build", "--locked", "-p", "chronik-accept"]))?;
     let log = target().join("accept/librdkafka.log");

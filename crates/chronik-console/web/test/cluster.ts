@@ -2,7 +2,7 @@
 
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, openSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -112,15 +112,24 @@ export class Cluster {
     return (await response.json()) as Response<R>;
   }
 
-  /** Runs the command line as the admin. */
-  async command(...args: string[]): Promise<void> {
+  /** The CPU time that the nodes have used, in milliseconds. */
+  cpu(): number {
+    const ticks = [...this.nodes.values()].map(({ pid }) => {
+      const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(" ");
+      return Number(fields[13]) + Number(fields[14]);
+    });
+    return 10 * ticks.reduce((sum, used) => sum + used);
+  }
+
+  /** Runs the command line as the admin, and returns its output. */
+  async command(...args: string[]): Promise<string> {
     const env = {
       ...process.env,
       CHRONIK_BOOTSTRAP: this.address(1, 0),
       CHRONIK_SASL_USERNAME: "admin",
       CHRONIK_SASL_PASSWORD: PASSWORD,
     };
-    await promisify(execFile)(BINARY, args, { env });
+    return (await promisify(execFile)(BINARY, args, { env })).stdout;
   }
 
   client(clientId: string, username = "admin"): Kafka {

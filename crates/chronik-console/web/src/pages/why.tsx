@@ -25,6 +25,18 @@ const PAGES: Record<string, [string, () => JSX.Element]> = {
   clients: ["Which clients are connected, and what they have sent", Clients],
 };
 
+const PRINCIPAL: Column<{ principal: string; address: string }> = {
+  label: "Principal",
+  kind: "wide",
+  value: (row) => row.principal,
+  cell: (row) => (
+    <>
+      {row.principal}
+      <small>from {row.address}</small>
+    </>
+  ),
+};
+
 export function WhyPage({ tab }: { tab: string }): JSX.Element {
   const [about, Page] = (Object.hasOwn(PAGES, tab) && PAGES[tab]) || [
     "",
@@ -177,17 +189,7 @@ function Transactions(): JSX.Element {
 function Denials(): JSX.Element {
   const columns: Column<Item<"GET /denials">>[] = [
     { label: "Latest", value: (row) => -row.at_ms, cell: (row) => ago(Date.now() - row.at_ms) },
-    {
-      label: "Principal",
-      kind: "wide",
-      value: (row) => row.principal,
-      cell: (row) => (
-        <>
-          {row.principal}
-          <small>from {row.address}</small>
-        </>
-      ),
-    },
+    PRINCIPAL,
     {
       label: "Request",
       value: (row) => row.request,
@@ -269,17 +271,7 @@ function Clients(): JSX.Element {
         </>
       ),
     },
-    {
-      label: "Principal",
-      kind: "wide",
-      value: (row) => row.principal,
-      cell: (row) => (
-        <>
-          {row.principal}
-          <small>from {row.address}</small>
-        </>
-      ),
-    },
+    PRINCIPAL,
     {
       label: "Node",
       value: (row) => row.node,
