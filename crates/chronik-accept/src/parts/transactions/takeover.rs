@@ -1,7 +1,7 @@
 //! `kill -9` of the transaction coordinator under one producer's load.
 //!
 //! The time lasts until the commit of the first transaction that began after the kill. The killed node
-//! also leads a third of the topic's partitions, and may be the controller.
+//! also leads a third of the topic's partitions, and is the controller in every other run.
 
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
@@ -29,16 +29,18 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let kills = pick(setup, size, [10, 3, 1]);
     let mut cluster = start(setup, System::Chronik, TOPIC).await?;
-    cluster.create(TOPIC, PARTITIONS).await?;
     let mut outcome = Outcome::default();
     for protocol in PROTOCOLS {
         let mut times = Vec::new();
-        for _ in 0..kills {
-            let mut load = producer(setup, &cluster, protocol)?;
+        for kill in 0..kills {
+            let prefix = format!("{TOPIC}-{protocol}-{kill}");
+            let topic = choose_topic(&cluster, &prefix, kill % 2 == 0).await?;
+            cluster.create(&topic, PARTITIONS).await?;
+            let mut load = producer(setup, &cluster, &topic, protocol)?;
             let child = load.stdout(Stdio::piped()).spawn();
             let mut child = child.map_err(Failure::io("cannot start the load"))?;
             let output = child.stdout.take().expect("it is piped");
-            let killed = kill_coordinator(&mut cluster, output).await;
+            let killed = kill_coordinator(&mut cluster, &topic, output).await;
             let _ = child.kill();
             let _ = child.wait();
             let (node, time) = killed?;
@@ -61,13 +63,50 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
+/// A topic whose producer has the controller as its coordinator, or another node.
+async fn choose_topic(
+    cluster: &Cluster,
+    prefix: &str,
+    is_controller: bool,
+) -> Result<String, Failure> {
+    for number in 0..100 {
+        let topic = format!("{prefix}-{number}");
+        let node = coordinator(cluster, &topic).await?;
+        if !NODES.contains(&node) {
+            // The first request creates the coordinators' topic.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        } else if (node == cluster.controller().await?) == is_controller {
+            return Ok(topic);
+        }
+    }
+    Err(Failure::new(
+        "no transactional id has a suitable coordinator",
+    ))
+}
+
+/// The coordinator of the topic's producer; -1 if there is none.
+async fn coordinator(cluster: &Cluster, topic: &str) -> Result<i32, Failure> {
+    let request = FindCoordinatorRequest {
+        key: format!("{topic}-0").into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    let connection = Connection::connect(cluster.address(NODES[0])).await?;
+    Ok(connection.call(&request, 2).await?.node_id)
+}
+
 /// In the first protocol, franz-go keeps dialling a dead coordinator for AddPartitionsToTxn as long as
 /// Metadata lists that broker. Its users get the second protocol, so librdkafka stands for the first.
-fn producer(setup: &Setup, cluster: &Cluster, protocol: u8) -> Result<Command, Failure> {
+fn producer(
+    setup: &Setup,
+    cluster: &Cluster,
+    topic: &str,
+    protocol: u8,
+) -> Result<Command, Failure> {
     if protocol == 1 {
         let mut python = installed(setup, "venv/bin/python")?;
         python.arg(setup.repository.join("tests/clients/librdkafka/commit.py"));
-        python.args([TOPIC, &PARTITIONS.to_string()]);
+        python.args([topic, &PARTITIONS.to_string()]);
         python.args([GIVE_UP.as_secs().to_string(), cluster.bootstrap()]);
         return Ok(python);
     }
@@ -76,12 +115,13 @@ fn producer(setup: &Setup, cluster: &Cluster, protocol: u8) -> Result<Command, F
         count: 1,
         pause_ms: 5,
     };
-    load(setup, cluster, &producers.arguments(TOPIC, GIVE_UP))
+    load(setup, cluster, &producers.arguments(topic, GIVE_UP))
 }
 
 /// Returns the killed node and the time until the next commit.
 async fn kill_coordinator(
     cluster: &mut Cluster,
+    topic: &str,
     output: ChildStdout,
 ) -> Result<(i32, Duration), Failure> {
     let ended = format!("the load ended without a commit; {}", cluster.log_hint());
@@ -89,13 +129,7 @@ async fn kill_coordinator(
     let mut commits = lines.filter_map(|line| Committed::parse(&line));
     let steady = commits.nth(COMMITS_BEFORE_KILL);
     steady.ok_or_else(|| Failure::new(&ended))?;
-    let request = FindCoordinatorRequest {
-        key: format!("{TOPIC}-0").into(),
-        key_type: 1,
-        ..Default::default()
-    };
-    let connection = Connection::connect(cluster.address(NODES[0])).await?;
-    let node = connection.call(&request, 2).await?.node_id;
+    let node = coordinator(cluster, topic).await?;
     let is_controller = node == cluster.controller().await?;
     let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let killed = now();
