@@ -5,8 +5,7 @@
 //! start ─► every client works ─► fault ─► healthy again ─► fault ... ─► every record is
 //!       acknowledged, read by every group and committed ─► the logs are read back ─► the checker
 //! ```
-//! Faults come in rounds, each with every kind once; the first round always completes. The seed
-//! determines the faults, but not the timing of the processes.
+//! The seed determines the faults, but not the timing of the processes.
 //!
 //! With `--transactions` it runs the workload of `chaos/transactions.rs` instead.
 //!
@@ -17,6 +16,7 @@ mod client;
 mod fault;
 mod ledger;
 mod report;
+mod rounds;
 mod system;
 mod transactions;
 
@@ -24,11 +24,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use self::fault::Kind;
 use self::report::Injected;
+use self::rounds::Rounds;
 use self::system::System;
 use self::transactions::Application;
 use crate::Failure;
@@ -119,13 +119,8 @@ async fn exercise(
     system.wait_for_every_client().await?;
     let mut rng = SmallRng::seed_from_u64(seed);
     let end = system.elapsed() + Duration::from_secs(options.seconds);
-    let mut round = Vec::new();
-    while faults.len() < Kind::ALL.len() || system.elapsed() < end {
-        if round.is_empty() {
-            round.extend(Kind::ALL);
-            round.shuffle(&mut rng);
-        }
-        let kind = round.pop().expect("the round was just refilled");
+    let mut rounds = Rounds::new(&Kind::ALL, end);
+    while let Some(kind) = rounds.next(system.elapsed(), &mut rng) {
         let fault = kind.draw(&mut rng);
         system.wait_for_backlog().await?;
         system.sample_commits().await?;

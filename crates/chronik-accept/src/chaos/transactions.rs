@@ -26,6 +26,7 @@ use self::program::INSTANCES;
 use self::system::System;
 use super::Options;
 use super::report::{self, Injected};
+use super::rounds::Rounds;
 use crate::Failure;
 use crate::cluster::NODES;
 
@@ -94,13 +95,8 @@ async fn exercise(
     system.wait_for_new_outputs().await?;
     let mut rng = SmallRng::seed_from_u64(seed);
     let end = system.elapsed() + Duration::from_secs(options.seconds);
-    let mut round = Vec::new();
-    while faults.len() < Kind::ALL.len() || system.elapsed() < end {
-        if round.is_empty() {
-            round.extend(Kind::ALL);
-            round.shuffle(&mut rng);
-        }
-        let kind = round.pop().expect("the round was just refilled");
+    let mut rounds = Rounds::new(&Kind::ALL, end);
+    while let Some(kind) = rounds.next(system.elapsed(), &mut rng) {
         let fault = kind.draw(&mut rng);
         sleep(Duration::from_millis(rng.random_range(500..3000))).await;
         let injected = Injected::now(system.elapsed(), kind, &fault);
