@@ -149,6 +149,30 @@ test("a lagging group leads to its cause, and its offsets are reset after a prev
   assert.equal(await lag(), 0);
 });
 
+test("a consumer that is stuck in one partition leads to the record at which it stopped", async () => {
+  await cluster.api("POST /topics", { name: "refunds", partitions: 2 });
+  const producer = await shop.producer("refunds");
+  const send = (partition: number, ...values: string[]) =>
+    producer.send({ topic: "refunds", messages: values.map((value) => ({ partition, value })) });
+  await send(0, "harmless");
+  const consumer = await shop.consume("refunds", "refunds-1", "refunds");
+  await until("the first record is committed", async () => {
+    const { partitions } = await cluster.api("GET /group", undefined, "/group?name=refunds");
+    return partitions[0]?.committed_offset === 1;
+  });
+  await consumer.stop();
+  await consumer.run({ autoCommit: false, eachMessage: async () => undefined });
+  await send(0, "poison", "behind");
+  // This partition has a finding of its own, which must not hide the other.
+  await send(1, "uncommitted");
+  await tab.go("groups/refunds");
+  await tab.sees(/refunds-0: nothing was committed for/);
+  await tab.shoot("group-stuck");
+  await page.getByRole("link", { name: "the next record" }).click();
+  await tab.sees("poison");
+  assert.match(await page.locator(".record").first().innerText(), /poison/);
+});
+
 test("a group that an open transaction holds back leads to that transaction", async () => {
   await shop.consume("ledger", "ledger-1", "payments");
   const transaction = await (await shop.producer("billing", "admin", `billing-${MARKUP}`)).transaction();

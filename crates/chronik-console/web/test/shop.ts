@@ -95,7 +95,7 @@ export class Shop {
     return producer;
   }
 
-  async consume(groupId: string, clientId: string, topic: string): Promise<void> {
+  async consume(groupId: string, clientId: string, topic: string): Promise<Consumer> {
     const consumer = this.cluster
       .client(clientId)
       .consumer({ groupId, heartbeatInterval: 1000, maxWaitTimeInMs: 1000 });
@@ -103,6 +103,7 @@ export class Shop {
     await consumer.connect();
     await consumer.subscribe({ topic, fromBeginning: true });
     await consumer.run({ eachBatch: async () => undefined });
+    return consumer;
   }
 
   /** Produces at a varying rate until the signal. */

@@ -6,48 +6,16 @@ import { call, useQuery } from "../api";
 import { compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Empty, Header, Loaded, Meter, Notice, Section, Stat } from "../ui/basics";
-import { Chart, POINTS_MAX, type Point } from "../ui/chart";
+import { Empty, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
+import { Chart, type Point } from "../ui/chart";
 import { Action } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
+import { Causes, type Sample, sampled } from "./group/causes";
 import { ResetOffsets } from "./group/reset";
 import { GroupState } from "./groups";
 import { PARTITION } from "./overview";
 
 export type Group = Response<"GET /group">;
-
-/** Consumers commit every five seconds by default, so rates are taken over a longer time. */
-const RATE_SPAN_MS = 20_000;
-
-interface Sample {
-  time: number;
-  lag: number;
-  /** The sums of the offsets; they can be compared only between samples of the same `partitions`. */
-  produced: number;
-  consumed: number;
-  partitions: number;
-  rates?: { produced: number; consumed: number; spanMs: number };
-}
-
-function sampled(samples: Sample[], group: Group): Sample[] {
-  const known = group.partitions.filter((row) => row.lag !== null);
-  const now: Sample = {
-    time: Date.now(),
-    lag: sum(known, (row) => row.lag),
-    produced: sum(known, (row) => row.high_watermark),
-    consumed: sum(known, (row) => row.committed_offset),
-    partitions: known.length,
-  };
-  const before = samples.find(
-    (sample) => sample.partitions === now.partitions && now.time - sample.time <= RATE_SPAN_MS,
-  );
-  if (before && before.time < now.time) {
-    const spanMs = now.time - before.time;
-    const rate = (name: "produced" | "consumed"): number => (Math.max(0, now[name] - before[name]) * 1000) / spanMs;
-    now.rates = { produced: rate("produced"), consumed: rate("consumed"), spanMs };
-  }
-  return [...samples.slice(1 - POINTS_MAX), now];
-}
 
 export function GroupPage({ name }: { name: string }): JSX.Element {
   const query = useQuery("GET /group", 2000, { name });
@@ -121,35 +89,6 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
           </>
         )}
       </Loaded>
-    </>
-  );
-}
-
-function Causes({ group, sample }: { group: Group; sample?: Sample }): JSX.Element {
-  const links: Record<string, [string, string]> = {
-    open_transaction: ["transactions", "Which transaction?"],
-    offline: ["replicas", "See the replicas"],
-  };
-  const rates = sample?.rates && sample.rates.spanMs >= RATE_SPAN_MS * 0.6 && sample.lag > 0 ? sample.rates : undefined;
-  // A group that keeps up still lags by the records since its last commit.
-  const isBehind = rates && (sample?.lag ?? 0) > rates.produced * 10;
-  const isSlow = isBehind && group.findings.length === 0 && rates.consumed <= rates.produced * 0.9;
-  return (
-    <>
-      {group.findings.map(({ cause, text, topic }) => (
-        <Notice key={cause} tone="warn">
-          {text} {links[cause] && <a href={href(["why", links[cause][0]], { q: topic ?? "" })}>{links[cause][1]}</a>}
-        </Notice>
-      ))}
-      {isSlow && (
-        <Notice tone="warn">
-          {rates.consumed === 0
-            ? `The members are connected, but have committed nothing for ${duration(rates.spanMs)}.`
-            : `The group consumes ${compact(rates.consumed)} records a second, and ${compact(rates.produced)} are produced.`}{" "}
-          The consumers may be slow, <a href={href(["why", "denials"])}>denied</a> or limited by a{" "}
-          <a href={href(["security", "quotas"])}>quota</a>.
-        </Notice>
-      )}
     </>
   );
 }
