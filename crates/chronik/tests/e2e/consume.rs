@@ -119,7 +119,8 @@ fn wait_for_group(node: &Node, state: &str, members: usize) {
     while group["state"] != state || group["members"].as_array().unwrap().len() != members {
         assert!(Instant::now() < deadline, "{group}");
         std::thread::sleep(Duration::from_millis(100));
-        group = parsed(node.get("/groups/g").split_once("\r\n\r\n").unwrap().1)["groups"][0].clone();
+        group =
+            parsed(node.get("/groups/g").split_once("\r\n\r\n").unwrap().1)["groups"][0].clone();
     }
 }
 
