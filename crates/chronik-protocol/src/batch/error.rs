@@ -90,8 +90,6 @@ pub enum RecordProblem {
     Trailing(usize),
     /// The offset delta is out of order, or beyond the batch's last.
     OffsetDelta(i32),
-    /// The timestamp does not fit 64 bits.
-    Timestamp,
 }
 
 impl fmt::Display for BatchError {
@@ -154,7 +152,6 @@ impl fmt::Display for RecordProblem {
             Self::Length(length) => write!(f, "has the invalid length {length}"),
             Self::Trailing(left) => write!(f, "has {left} trailing bytes"),
             Self::OffsetDelta(delta) => write!(f, "has the invalid offset delta {delta}"),
-            Self::Timestamp => f.write_str("has a timestamp that overflows"),
         }
     }
 }

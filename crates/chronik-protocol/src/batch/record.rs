@@ -206,7 +206,7 @@ impl RecordIter {
                 .header
                 .base_offset
                 .wrapping_add(i64::from(raw.offset_delta)),
-            timestamp: timestamp(&self.header, raw.timestamp_delta)?,
+            timestamp: timestamp(&self.header, raw.timestamp_delta),
             key: raw.key.map(|key| records.slice(key)),
             value: raw.value.map(|value| records.slice(value)),
             headers,
@@ -245,14 +245,12 @@ pub(super) fn codec_error(codec: Codec, failure: Failure) -> BatchError {
     }
 }
 
-/// The time of a record, by the batch's type of timestamps.
+/// A record's timestamp, according to the batch's timestamp type. The sum wraps as in Kafka, because
+/// every writer computes the delta by a wrapping subtraction.
 #[inline]
-pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> Result<i64, RecordProblem> {
+pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     match header.timestamp_type() {
-        TimestampType::LogAppendTime => Ok(header.max_timestamp),
-        TimestampType::CreateTime => header
-            .base_timestamp
-            .checked_add(delta)
-            .ok_or(RecordProblem::Timestamp),
+        TimestampType::LogAppendTime => header.max_timestamp,
+        TimestampType::CreateTime => header.base_timestamp.wrapping_add(delta),
     }
 }

@@ -110,8 +110,9 @@ impl Fields {
     }
 
     fn record<'a>(&self, stream: &'a RecordStream<'_>) -> StoredRecord<'a> {
+        let base_offset = stream.header.base_offset;
         StoredRecord {
-            offset: stream.header.base_offset + i64::from(self.head.offset_delta),
+            offset: base_offset.wrapping_add(i64::from(self.head.offset_delta)),
             key: self.has_key.then_some(&stream.key[..]),
             has_value: self.value_length.is_some(),
         }
@@ -206,6 +207,23 @@ mod tests {
             }
             assert_eq!(retained(&before, &[], None), None);
         }
+    }
+
+    #[test]
+    fn the_lowest_timestamp_stays_readable_after_a_delete_horizon_is_set() {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(i64::MIN, Some(b"key"), None, &[]).unwrap();
+        let before = builder.build().unwrap();
+        let after = retained(&before, &[0], Some(1_700_000_000_000)).unwrap();
+        assert_eq!(records(&after), records(&before));
+    }
+
+    #[test]
+    fn a_base_offset_at_the_end_of_its_range_causes_no_panic() {
+        let mut corrupt = batch(Codec::None).to_vec();
+        put(&mut corrupt, 0, i64::MAX.to_be_bytes());
+        let first = retained(&corrupt, &[i64::MAX], None).unwrap();
+        assert_eq!(records(&first).len(), 1);
     }
 
     #[test]

@@ -111,7 +111,7 @@ impl<'a> RecordStream<'a> {
         let delta = self.long()?;
         Ok(RecordHead {
             attributes,
-            timestamp: timestamp(&self.header, delta)?,
+            timestamp: timestamp(&self.header, delta),
             offset_delta: self.int()?,
         })
     }
