@@ -2,11 +2,12 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use chronik_client::{Client, ConfigTarget};
+use chronik_client::{Client, ConfigEntry, ConfigSource, ConfigTarget};
 use chronik_controller::acl::{
     AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
     authorize,
 };
+use chronik_types::Principal;
 use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
@@ -123,11 +124,29 @@ async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
         }
         value.flatten().unwrap_or_default()
     };
-    let config = AuthorizerConfig {
+    let mut config = AuthorizerConfig {
         super_users: AuthorizerConfig::parse_super_users(&setting(SUPER_USERS)).unwrap_or_default(),
         allow_everyone_if_no_acl_found: setting(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
     };
+    let admin = first_admin(entries.as_deref().unwrap_or_default());
+    config.super_users.extend(admin);
     (config, notes)
+}
+
+/// The super user that `chronik.admin.*` adds. A password's value is hidden, but not whether it is set.
+fn first_admin(entries: &[ConfigEntry]) -> Option<Principal> {
+    let given = |name: &str| {
+        let entry = entries.iter().find(|entry| entry.name == name)?;
+        let value = entry.value.as_deref();
+        let is_given = match entry.sensitive {
+            true => entry.source != ConfigSource::Default,
+            false => value.is_some_and(|value| !value.is_empty()),
+        };
+        is_given.then(|| value.unwrap_or_default())
+    };
+    let password = given("chronik.admin.password").or(given("chronik.admin.password.file"));
+    let name = given("chronik.admin.user").or(password.map(|_| "admin"));
+    name.map(Principal::user)
 }
 
 fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {
