@@ -153,6 +153,14 @@ pub(super) async fn explain_existing(client: &Client, error: &ClientError) -> Fa
     Failure::new(ExitCode::Failure, text)
 }
 
+/// For an empty list: a broker silently leaves out what the principal may not describe.
+pub(super) fn note_hidden(client: &Client) {
+    let security = &client.options().connection.security;
+    if security.tls.is_some() || security.sasl.is_some() {
+        super::output::note("note: the brokers leave out what this user may not describe");
+    }
+}
+
 fn mistyped<'a>(topic: &str, known: impl Iterator<Item = &'a str>) -> String {
     let advice = match nearest(topic, known) {
         Some(near) => format!("did you mean {near}? "),

@@ -21,7 +21,7 @@ use self::printer::Printer;
 use super::format::Format;
 use super::load_test::Signals;
 use super::time::{parse_duration, parse_time};
-use super::{Failure, Outcome, cluster, partitions};
+use super::{Failure, Outcome, cluster, output, partitions};
 use cluster::explain;
 
 const INTERRUPTED: &str = "before the interruption";
@@ -194,6 +194,12 @@ fn parse_offset(text: &str) -> Result<Position, String> {
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let now = Clock::real().wall().as_millis();
     let plan = Plan::new(args, now).map_err(|text| Failure::new(ExitCode::Usage, text))?;
+    if plan.start == Start::Latest && plan.stop == Stop::HighWatermark && !args.contains_id("group")
+    {
+        output::note(
+            "note: reading starts at the end of the topic; pass --from-beginning for its records",
+        );
+    }
     cluster::run(consume(args, plan))
 }
 

@@ -77,6 +77,7 @@ async fn list(args: &ArgMatches) -> Outcome {
         });
         out.json(&groups.collect::<Vec<_>>())?;
     } else if groups.is_empty() {
+        cluster::note_hidden(&client);
         out.line("no groups; a group is created when a consumer with a group.id connects")?;
     } else {
         let or_dash = |text: String| {

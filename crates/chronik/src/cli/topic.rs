@@ -267,6 +267,7 @@ async fn list(args: &ArgMatches) -> Outcome {
             })
             .collect();
         if rows.is_empty() {
+            cluster::note_hidden(&client);
             out.line("no topics; create one with `chronik topic create NAME`")?;
         } else {
             out.line(&table(

@@ -85,6 +85,9 @@ async fn list(args: &ArgMatches) -> Outcome {
     }
     let client = cluster::connect(args).await?;
     let listed = client.list_transactions(&filter).await.map_err(explain)?;
+    if listed.is_empty() {
+        cluster::note_hidden(&client);
+    }
     let as_json = listed.iter().map(|found| {
         json!({
             "transactional_id": found.transactional_id,

@@ -96,9 +96,10 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     Some(missing(operation, &resource, &format!("--{kind} {name}")))
 }
 
+/// A shell refuses the placeholder, so a pasted command cannot grant the right to a user of that name.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     format!(
-        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal User:USER --operation {operation} {flag}`"
+        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal User:<USER> --operation {operation} {flag}`"
     )
 }
 
@@ -132,7 +133,11 @@ fn topic_operation(api: ApiKey) -> &'static str {
 
 fn group_operation(api: ApiKey) -> &'static str {
     match api {
-        ApiKey::OffsetCommit => "read",
+        ApiKey::JoinGroup
+        | ApiKey::SyncGroup
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::OffsetCommit => "read",
         ApiKey::DeleteGroups => "delete",
         ApiKey::DescribeConfigs => "describe-configs",
         ApiKey::IncrementalAlterConfigs => "alter-configs",

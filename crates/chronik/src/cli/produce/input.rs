@@ -63,7 +63,14 @@ impl Input {
             Self::Lines(LineFormat::Json) if piece.trim_ascii().is_empty() => Ok(None),
             Self::Lines(LineFormat::Json) => {
                 // Concatenated files have a byte order mark on later lines too.
-                record_json::read(piece.strip_prefix(BOM).unwrap_or(piece), now).map(Some)
+                let line = piece.strip_prefix(BOM).unwrap_or(piece);
+                if !line.trim_ascii_start().starts_with(b"{") {
+                    return Err(
+                        r#"with --json, each line is a record such as {"value": "text"}"#
+                            .to_owned(),
+                    );
+                }
+                record_json::read(line, now).map(Some)
             }
             Self::Lines(LineFormat::Text { separator, null }) => {
                 let (key, rest) = match separator {
@@ -159,6 +166,7 @@ mod tests {
         let input = Input::Lines(LineFormat::Json);
         assert_eq!(input.record(b" \t", 0), Ok(None));
         assert!(input.record(b"{}", 0).unwrap().is_some());
+        assert!(input.record(b"text", 0).unwrap_err().contains("--json"));
     }
 
     #[test]

@@ -51,7 +51,7 @@ async fn through_coordinator(args: &ArgMatches, client: &Client, id: &str) -> Ou
     let open = ongoing(client, id).await?;
     if !args.get_flag("yes") {
         let plan = format!(
-            "{}\npartitions: {}\nThe transaction is aborted and its producer is fenced: the application must create a new producer.",
+            "{}\npartitions: {}\nThe transaction will be aborted and its producer fenced: the application must create a new producer.",
             summary(&open),
             open.partitions.len()
         );
@@ -112,7 +112,7 @@ async fn with_marker(args: &ArgMatches, client: &Client) -> Outcome {
     let mut open = find().await?;
     if !args.get_flag("yes") {
         let plan = format!(
-            "{}\nAn abort marker is written: read_committed consumers will never get this transaction's records.",
+            "{}\nAn abort marker will be written: read_committed consumers will never get this transaction's records.",
             hanging::to_table(&[&open])
         );
         confirm(&plan, "abort")?;

@@ -17,6 +17,7 @@ pub(super) fn command() -> Command {
         .about("Find open transactions that no coordinator will end; they block read_committed consumers")
         .after_help(
             "Compares the open transactions of every partition with those of the coordinators.\n\
+             With ACLs, it checks only the topics that the user may describe.\n\
              Exit codes: 0 no transaction is hanging; 1 one is hanging, or a partition could not be checked.",
         )
         .args([
@@ -31,6 +32,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let found = search(&client, topic).await?;
     let is_shown = |open: &&OpenTransaction| open.hanging.is_some() || args.get_flag("all");
     let shown: Vec<_> = found.open.iter().filter(is_shown).collect();
+    if shown.is_empty() && topic.is_none() {
+        cluster::note_hidden(&client);
+    }
     let unchecked = found.unchecked.iter();
     let unchecked = unchecked.map(|(topic, id)| json!({ "topic": topic, "partition": id.get() }));
     let as_json = json!({
