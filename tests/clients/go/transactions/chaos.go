@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -14,7 +15,9 @@ import (
 // transform is a consume-transform-produce application: NAME INSTANCE.
 func transform(args []string) {
 	for {
-		fmt.Println("error", transformUntilError(args[0], args[1]))
+		// An event is one line, and a joined error has a line for each partition.
+		err := transformUntilError(args[0], args[1])
+		fmt.Println("error", strings.ReplaceAll(fmt.Sprint(err), "\n", "; "))
 		time.Sleep(time.Second)
 	}
 }
