@@ -97,9 +97,10 @@ async fn check_held_back(
     };
     let connection = Connection::connect(upgraded).await?;
     let response = connection.call(&request, UPDATE_FEATURES).await?;
-    let message = response.error_message.as_deref().unwrap_or("accepted");
+    let message = response.error_message.as_deref().unwrap_or_default();
+    let message = format!("error code {}: {message}", response.error_code);
     let what = format!("UpdateFeatures while node {id} {state}");
-    judge_refusal(outcome, &what, message, &format!("{id} only supports"));
+    judge_refusal(outcome, &what, &message, &format!("{id} only supports"));
     Ok(())
 }
 
