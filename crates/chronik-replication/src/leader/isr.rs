@@ -171,6 +171,7 @@ impl Leader {
         };
         let joins_early = |f: &Replica| {
             BrokenVariant::IsrExpandsEarly.is_active()
+                && f.is_within(self.settings.lag_max, now)
                 && f.broker_epoch.is_some()
                 && f.broker_epoch == brokers(f.node)
         };
