@@ -144,8 +144,8 @@ fn first_admin(entries: &[ConfigEntry]) -> Option<Principal> {
         };
         is_given.then(|| value.unwrap_or_default())
     };
-    let password = given("chronik.admin.password").or(given("chronik.admin.password.file"));
-    let name = given("chronik.admin.user").or(password.map(|_| "admin"));
+    let password = given("chronik.admin.password").or_else(|| given("chronik.admin.password.file"));
+    let name = given("chronik.admin.user").or_else(|| password.map(|_| "admin"));
     name.map(Principal::user)
 }
 
