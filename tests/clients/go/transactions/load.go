@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand"
 	"sync"
@@ -14,6 +16,8 @@ import (
 const (
 	recordsPerTransaction = 10
 	valueBytes            = 1024
+	// How long readBack waits for more records than it expects.
+	surplusWait = 500 * time.Millisecond
 )
 
 // commitLoad runs transactions: TOPIC PARTITIONS PROTOCOL PRODUCERS PAUSE_MS DURATION_MS. The ids are TOPIC-0 and so on.
@@ -50,13 +54,14 @@ func commitLoad(args []string) {
 	done.Wait()
 }
 
-// transact commits records for three consecutive partitions.
+// transact commits records for three consecutive partitions. Their key identifies the transaction.
 func transact(client *kgo.Client, topic string, partitions int) (begin, flushed time.Time, err error) {
 	first, value := rand.Intn(partitions), make([]byte, valueBytes)
+	key := binary.BigEndian.AppendUint64(nil, rand.Uint64())
 	records := make([]*kgo.Record, recordsPerTransaction)
 	for index := range records {
 		partition := (first + index*3/recordsPerTransaction) % partitions
-		records[index] = &kgo.Record{Topic: topic, Partition: int32(partition), Value: value}
+		records[index] = &kgo.Record{Topic: topic, Partition: int32(partition), Key: key, Value: value}
 	}
 	begin = time.Now()
 	check(client.BeginTransaction())
@@ -65,6 +70,38 @@ func transact(client *kgo.Client, topic string, partitions int) (begin, flushed 
 	}
 	flushed = time.Now()
 	return begin, flushed, client.EndTransaction(context.Background(), kgo.TryCommit)
+}
+
+// readBack reads what commitLoad wrote, with read_committed: TOPIC TRANSACTIONS. It fails unless the topic has
+// exactly this many transactions, each with all its records.
+func readBack(args []string) {
+	topic, expected := args[0], number(args[1])
+	client := connect(kgo.LogLevelWarn, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	records, total := map[string]int{}, 0
+	for {
+		patience := time.Minute
+		if total >= expected*recordsPerTransaction {
+			patience = surplusWait
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		fetches := client.PollFetches(ctx)
+		cancel()
+		if errors.Is(fetches.Err0(), context.DeadlineExceeded) {
+			break
+		}
+		check(fetches.Err())
+		total += fetches.NumRecords()
+		fetches.EachRecord(func(record *kgo.Record) { records[string(record.Key)]++ })
+	}
+	whole := 0
+	for _, count := range records {
+		if count == recordsPerTransaction {
+			whole++
+		}
+	}
+	if whole != expected || whole != len(records) {
+		check(fmt.Errorf("%d transactions committed, but %d are whole and %d are not", expected, whole, len(records)-whole))
+	}
 }
 
 // plainLoad produces or fetches without transactions: produce|fetch TOPIC PARTITIONS RECORDS. It prints the

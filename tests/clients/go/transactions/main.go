@@ -1,8 +1,8 @@
 // The Go clients with transactions: transactions MODE ARGUMENT... BOOTSTRAP
 //
-//	franz, sarama        driven by suites/transactions.py
-//	transform, observe   driven by crates/chronik-accept/src/chaos/transactions.rs
-//	commit, plain        the loads of crates/chronik-accept/src/parts/transactions.rs
+//	franz, sarama              driven by suites/transactions.py
+//	transform, observe         driven by crates/chronik-accept/src/chaos/transactions.rs
+//	commit, read-back, plain   the loads of crates/chronik-accept/src/parts/transactions.rs
 package main
 
 import (
@@ -22,7 +22,7 @@ func main() {
 	modes := map[string]func(args []string){
 		"franz": steerFranz, "sarama": steerSarama,
 		"transform": transform, "observe": observe,
-		"commit": commitLoad, "plain": plainLoad,
+		"commit": commitLoad, "read-back": readBack, "plain": plainLoad,
 	}
 	if len(os.Args) < 3 || modes[os.Args[1]] == nil {
 		check(fmt.Errorf("usage: transactions MODE ARGUMENT... BOOTSTRAP"))

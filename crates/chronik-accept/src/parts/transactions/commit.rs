@@ -1,7 +1,7 @@
 //! The latency of one producer's transactions and the rate of 16 producers, in both protocols.
 //!
 //! Latency is measured with and without a pause, because a transaction that directly follows another
-//! waits for that one's markers.
+//! waits for that one's markers. At the end, every committed transaction is read back.
 
 use std::time::Duration;
 
@@ -32,23 +32,35 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         progress(format_args!("warming up {system:?}"));
         let cluster = start(setup, system, TOPIC).await?;
         cluster.create(TOPIC, PARTITIONS).await?;
+        let mut measured = Measured {
+            system,
+            cluster,
+            transactions: 0,
+        };
         for protocol in PROTOCOLS {
             let [.., many] = workloads(protocol);
-            transact(setup, &cluster, many, warmup_seconds)?;
+            measured.transact(setup, many, warmup_seconds)?;
         }
-        clusters.push(cluster);
+        clusters.push(measured);
     }
     let mut outcome = Outcome::default();
     for producers in PROTOCOLS.into_iter().flat_map(workloads) {
         progress(format_args!("{producers:?}"));
         let mut committed = vec![Vec::new(); clusters.len()];
         for at in interleaved(clusters.len(), rounds) {
-            committed[at].extend(transact(setup, &clusters[at], producers, seconds)?);
+            committed[at].extend(clusters[at].transact(setup, producers, seconds)?);
         }
         match producers.count {
             1 => add_latencies(&mut outcome, producers, &committed)?,
             _ => add_rate(&mut outcome, producers, &committed, rounds * seconds),
         }
+    }
+    for measured in &clusters {
+        let (system, transactions) = (measured.system, measured.transactions);
+        let arguments = format!("read-back {TOPIC} {transactions}");
+        tools::run(&mut load(setup, &measured.cluster, &arguments)?)?;
+        let what = format!("{system:?}: transactions read back whole with read_committed");
+        outcome.figure(what, format!("all {transactions}"));
     }
     Ok(outcome)
 }
@@ -61,18 +73,29 @@ fn workloads(protocol: u8) -> [Producers; 3] {
     })
 }
 
-/// The cluster is healthy, so every transaction must commit.
-fn transact(
-    setup: &Setup,
-    cluster: &Cluster,
-    producers: Producers,
-    seconds: usize,
-) -> Result<Vec<Committed>, Failure> {
-    let arguments = producers.arguments(TOPIC, Duration::from_secs(seconds as u64));
-    let output = tools::run(&mut load(setup, cluster, &arguments)?)?;
-    let failed = |line| Failure::new(format!("{line}; {}", cluster.log_hint()));
-    let parse = |line| Committed::parse(line).ok_or_else(|| failed(line));
-    output.lines().map(parse).collect()
+struct Measured {
+    system: System,
+    cluster: Cluster,
+    /// Committed so far, including those of the warm-up.
+    transactions: usize,
+}
+
+impl Measured {
+    /// The cluster is healthy, so every transaction must commit.
+    fn transact(
+        &mut self,
+        setup: &Setup,
+        producers: Producers,
+        seconds: usize,
+    ) -> Result<Vec<Committed>, Failure> {
+        let arguments = producers.arguments(TOPIC, Duration::from_secs(seconds as u64));
+        let output = tools::run(&mut load(setup, &self.cluster, &arguments)?)?;
+        // The first transaction of each producer is not reported.
+        self.transactions += producers.count + output.lines().count();
+        let failed = |line| Failure::new(format!("{line}; {}", self.cluster.log_hint()));
+        let parse = |line| Committed::parse(line).ok_or_else(|| failed(line));
+        output.lines().map(parse).collect()
+    }
 }
 
 /// `committed` has Chronik's transactions, and then Kafka's if it took part.
