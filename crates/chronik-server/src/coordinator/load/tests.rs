@@ -34,6 +34,10 @@ struct Led {
 
 impl Led {
     async fn new(isr: &[NodeId], elr: &[NodeId]) -> Self {
+        Self::with_config(isr, elr, LogConfig::default()).await
+    }
+
+    async fn with_config(isr: &[NodeId], elr: &[NodeId], config: LogConfig) -> Self {
         let (disk, dir) = (SimDisk::new(), Path::new("/data"));
         disk.create_dir_all(dir).unwrap();
         let env = Env {
@@ -56,7 +60,7 @@ impl Led {
         };
         let (logs, _) = LogManager::open(&env, dir, options.clone()).await.unwrap();
         let class = Durability::QuorumFsync;
-        let log = logs.create(key.clone(), class, LogConfig::default());
+        let log = logs.create(key.clone(), class, config);
         let log = log.unwrap();
         for _ in 0..2 {
             let mut batch = BatchBuilder::new(Codec::None);
@@ -189,5 +193,41 @@ async fn the_only_in_sync_replica_loads_what_the_repair_restores() {
     let damage = log.locate_damage(last).unwrap().unwrap();
     log.repair(damage, intact).await.unwrap();
     let loaded = loading.await.unwrap().expect("this node leads");
+    assert_eq!((loaded.records, loaded.damaged), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_pauses_while_a_leader_epoch_is_corrupt_and_continues_after_the_repair() {
+    const LEADER_EPOCH_LOW_BYTE: usize = 15;
+    let one_batch_per_segment = LogConfig {
+        segment_bytes: 100,
+        ..LogConfig::default()
+    };
+    let led = Led::with_config(&[NODE], &[], one_batch_per_segment).await;
+    let flip = |bytes: &mut Vec<u8>| bytes[LEADER_EPOCH_LOW_BYTE] ^= 1;
+    assert!(led.disk.damage(Path::new(LOG), flip));
+    let (clock, partition) = (led.clock.clone(), Arc::clone(&led.partition));
+    let (stop, stopped) = oneshot::channel();
+    let standby = tokio::spawn(async move {
+        keep_warm::<GroupShard>(&clock, &partition, &Settings::default(), stopped).await
+    });
+
+    // Paused time advances only while every task waits, so the limit must be in real time.
+    let (expire, expired) = oneshot::channel();
+    std::thread::spawn(|| {
+        std::thread::sleep(Duration::from_secs(30));
+        expire.send(())
+    });
+    tokio::select! {
+        () = pause() => {}
+        _ = expired => panic!("the standby replays its log without a pause"),
+    }
+    assert!(led.disk.damage(Path::new(LOG), flip));
+    pause().await;
+    drop(stop);
+    let loaded = standby
+        .await
+        .unwrap()
+        .expect("the standby has not given up");
     assert_eq!((loaded.records, loaded.damaged), (2, 0));
 }
