@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use chronik_client::GroupOffsets;
 use chronik_sim::Stuck;
 use chronik_sim::steered::Nodes;
+use chronik_types::Offset;
+use tokio::time::Instant;
 use tracing::Level;
 
-use super::{ALL, connect, make, on_three, run, write};
+use super::{ALL, FIRST, connect, make, on_three, run, write};
 
 fn make_and_write(nodes: &mut Nodes<'_, '_>, topic: &'static str) -> Result<(), Stuck> {
     let addresses = nodes.addresses();
@@ -49,6 +52,47 @@ fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_ar
         });
         assert!(!report.log.text().contains("leader_unanswered"));
     }
+}
+
+/// The round trip is longer than the shared read barrier waits.
+#[test]
+fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
+    const ROUND_TRIP: Duration = Duration::from_millis(600);
+    let groups = || (0..12).map(|number| format!("group-{number}"));
+    let offsets = || GroupOffsets::from([(("input".to_owned(), FIRST), Offset::new(7))]);
+    on_three(1..=2, |nodes| {
+        nodes.set("offsets.topic.num.partitions", "3");
+        nodes.set("chronik.quorum.round.trip.max.ms", "250");
+        nodes.start_all()?;
+        let addresses = nodes.addresses();
+        nodes.ask("the offsets are not committed", async move {
+            let client = connect(&addresses).await;
+            make(&client, "input", 1).await;
+            // Only a cluster that has used transactions confirms its metadata for stable offsets.
+            client.fence_producer("application").await.unwrap();
+            for group in groups() {
+                client.set_group_offsets(&group, &offsets()).await.unwrap();
+            }
+        })?;
+        nodes.until_whole()?;
+        let controller = nodes.controller()?;
+        let far = ALL.into_iter().find(|node| *node != controller).unwrap();
+        nodes.move_away(far, ROUND_TRIP);
+        let addresses = [nodes.address(controller)];
+        let slowest = nodes.ask("the offsets are not returned", async move {
+            let (client, mut slowest) = (connect(&addresses).await, Duration::ZERO);
+            for group in groups() {
+                let begun = Instant::now();
+                let fetched = client.stable_group_offsets(&group).await;
+                assert_eq!(fetched.unwrap(), offsets(), "{group}");
+                slowest = slowest.max(begun.elapsed());
+            }
+            slowest
+        })?;
+        assert!(slowest > ROUND_TRIP, "the far node coordinates no group");
+        assert!(slowest < ROUND_TRIP * 3, "a fetch took {slowest:?}");
+        Ok(())
+    });
 }
 
 /// Its heartbeats are what finds out a voter that comes back with an old copy of its disk.
