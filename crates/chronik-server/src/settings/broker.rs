@@ -11,6 +11,7 @@ use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
 use chronik_types::NodeId;
 
+use crate::settings::sasl::ADMIN_USER;
 use crate::settings::{NodeConfig, Setting};
 
 /// A value's text, and where it came from.
@@ -83,11 +84,16 @@ impl<'a> BrokerSettings<'a> {
     /// What counts where nobody set anything: Kafka's default, or for what is ours to choose at
     /// start the default of the node's own settings.
     pub(crate) fn default(self, name: &str) -> Option<Effective<'a>> {
-        if name == "default.replication.factor" {
-            return Some(Effective {
-                value: self.automatic_replication_factor(),
-                origin: Origin::Default,
-            });
+        let derived = match name {
+            "default.replication.factor" => Some(self.automatic_replication_factor()),
+            ADMIN_USER if self.config.given(name).is_none() => {
+                self.config.sasl.admin_user.as_deref()
+            }
+            _ => None,
+        };
+        if let Some(value) = derived {
+            let origin = Origin::Default;
+            return Some(Effective { value, origin });
         }
         let row = broker_config(name);
         let ours =

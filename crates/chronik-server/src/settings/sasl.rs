@@ -21,6 +21,7 @@ use super::{InvalidSetting, NodeConfig, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
+pub(super) const ADMIN_USER: &str = "chronik.admin.user";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
 /// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
@@ -126,6 +127,13 @@ impl NodeConfig {
     /// Reads the SASL settings, which depend on the listeners, and makes the first admin a super user.
     pub(super) fn with_sasl(mut self) -> Result<Self, InvalidSetting> {
         self.sasl = SaslConfig::read(&self)?;
+        if let Some(admin) = &self.sasl.admin_user
+            && self.given(ADMIN_USER).is_none_or(str::is_empty)
+        {
+            // DescribeConfigs reports it, so that `chronik acl check` knows this super user.
+            let default = (admin.clone(), Source::Default);
+            self.values.insert(ADMIN_USER.to_owned(), default);
+        }
         if let Some((authorizer, admin)) =
             self.authorizer.as_mut().zip(self.sasl.admin_user.as_ref())
         {
@@ -154,10 +162,10 @@ impl SaslConfig {
             return Err(node.invalid("chronik.admin.password.file", problem));
         }
         let default_user = (admin_password.is_some() || file.is_some()).then_some("admin");
-        let admin_user = node.optional("chronik.admin.user").or(default_user);
+        let admin_user = node.optional(ADMIN_USER).or(default_user);
         if admin_user == Some("ANONYMOUS") {
             let problem = "would make every unauthenticated client a super user";
-            return Err(node.invalid("chronik.admin.user", problem));
+            return Err(node.invalid(ADMIN_USER, problem));
         }
         let secret = node.secret("delegation.token.secret.key");
         let is_configured = config.given(MECHANISMS).is_some() || config.given(JAAS).is_some();

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use chronik_client::{Client, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_client::{Client, ConfigTarget};
 use chronik_controller::acl::{
     AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
     authorize,
@@ -17,6 +17,7 @@ use super::super::{Outcome, cluster};
 use super::selection::{self, Selected, Selection};
 
 const SUPER_USERS: &str = "super.users";
+const FIRST_ADMIN: &str = "chronik.admin.user";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 pub(super) fn command() -> Command {
@@ -128,25 +129,11 @@ async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
         super_users: AuthorizerConfig::parse_super_users(&setting(SUPER_USERS)).unwrap_or_default(),
         allow_everyone_if_no_acl_found: setting(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
     };
-    let admin = first_admin(entries.as_deref().unwrap_or_default());
-    config.super_users.extend(admin);
+    let first_admin = entries.iter().flatten().find(|e| e.name == FIRST_ADMIN);
+    let first_admin = first_admin.and_then(|entry| entry.value.as_deref());
+    let first_admin = first_admin.filter(|name| !name.is_empty());
+    config.super_users.extend(first_admin.map(Principal::user));
     (config, notes)
-}
-
-/// The super user that `chronik.admin.*` adds. A password's value is hidden, but not whether it is set.
-fn first_admin(entries: &[ConfigEntry]) -> Option<Principal> {
-    let given = |name: &str| {
-        let entry = entries.iter().find(|entry| entry.name == name)?;
-        let value = entry.value.as_deref();
-        let is_given = match entry.sensitive {
-            true => entry.source != ConfigSource::Default,
-            false => value.is_some_and(|value| !value.is_empty()),
-        };
-        is_given.then(|| value.unwrap_or_default())
-    };
-    let password = given("chronik.admin.password").or_else(|| given("chronik.admin.password.file"));
-    let name = given("chronik.admin.user").or_else(|| password.map(|_| "admin"));
-    name.map(Principal::user)
 }
 
 fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {

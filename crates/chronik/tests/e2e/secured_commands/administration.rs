@@ -183,8 +183,11 @@ fn acls_are_added_checked_and_removed() {
 
 #[test]
 fn the_check_knows_that_the_first_admin_is_a_super_user() {
-    let named = "chronik.admin.user=boss\n";
-    for (settings, admin, other) in [("", "admin", "boss"), (named, "boss", "admin")] {
+    for (settings, admin, other) in [
+        ("", "admin", "boss"),
+        ("chronik.admin.user=\n", "admin", "boss"),
+        ("chronik.admin.user=boss\n", "boss", "admin"),
+    ] {
         let node = Secured::start(&format!("chronik.admin.password=s3cret\n{settings}"));
         let check = |user| {
             node.run(&format!(
