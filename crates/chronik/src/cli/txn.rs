@@ -40,6 +40,7 @@ pub(super) fn command() -> Command {
         .args([
             option("state", "STATE", "List only this state; repeatable")
                 .action(ArgAction::Append)
+                .ignore_case(true)
                 .value_parser(STATES),
             option("producer-id", "N", "List only this producer id; repeatable")
                 .action(ArgAction::Append)
@@ -74,9 +75,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 
 async fn list(args: &ArgMatches) -> Outcome {
     let states = args.get_many::<String>("state").into_iter().flatten();
+    let kafka_name = |given: &String| STATES.into_iter().find(|s| s.eq_ignore_ascii_case(given));
     let ids = args.get_many::<i64>("producer-id").into_iter().flatten();
     let mut filter = TransactionFilter {
-        states: states.cloned().collect(),
+        states: states.filter_map(kafka_name).map(str::to_owned).collect(),
         producer_ids: ids.copied().map(ProducerId::new).collect(),
         min_duration: args.get_one("older-than").copied(),
     };
@@ -94,6 +96,7 @@ async fn list(args: &ArgMatches) -> Outcome {
             "producer_id": found.producer_id.get(),
             "state": found.state,
             "coordinator": found.coordinator.get(),
+            "coordinator_id": found.coordinator.get(),
         })
     });
     let rows = listed.iter().map(|found| {
@@ -133,6 +136,9 @@ async fn describe(args: &ArgMatches) -> Outcome {
         let start = starts.get(key).map(|offset| offset.get());
         json!({ "topic": key.0, "partition": key.1.get(), "start_offset": start })
     });
+    let cluster = client.cluster();
+    let mut brokers = cluster.brokers.iter();
+    let coordinator = brokers.find(|(_, broker)| broker.addr == described.coordinator);
     let as_json = json!({
         "transactional_id": described.transactional_id,
         "state": described.state,
@@ -141,6 +147,7 @@ async fn describe(args: &ArgMatches) -> Outcome {
         "timeout_ms": described.timeout.as_millis(),
         "started_ms": described.started.map(Timestamp::as_millis),
         "coordinator": described.coordinator,
+        "coordinator_id": coordinator.map(|(id, _)| id.get()),
         "partitions": partitions.collect::<Value>(),
     });
     output::result(args, &as_json, &text)

@@ -89,7 +89,7 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
     );
 
     let id = producer.identity().id.get();
-    let listed = run(&node, dir, "txn list --state Ongoing --json").json(0);
+    let listed = run(&node, dir, "txn list --state ongoing --json").json(0);
     assert_eq!(
         (&listed[0]["transactional_id"], &listed[0]["producer_id"]),
         (&json!("app"), &json!(id))
@@ -99,6 +99,10 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
         json!([])
     );
     let described = run(&node, dir, "txn describe app --json").json(0);
+    assert_eq!(
+        [&listed[0]["coordinator_id"], &described["coordinator_id"]],
+        [1, 1]
+    );
     assert_eq!(
         described["partitions"],
         json!([{"topic": "orders", "partition": 0, "start_offset": 4}])
