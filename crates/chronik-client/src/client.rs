@@ -185,6 +185,12 @@ impl Client {
         }
     }
 
+    /// Whether a topic exists now: one request, which never creates it.
+    pub async fn has_topic(&self, name: &str) -> Result<bool, ClientError> {
+        let cluster = self.refresh(Some(&[name]), IfMissing::Fail).await?;
+        Ok(cluster.topics.contains_key(name))
+    }
+
     /// The options that it was made with.
     pub fn options(&self) -> &ClientOptions {
         &self.0.options

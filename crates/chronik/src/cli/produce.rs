@@ -10,10 +10,11 @@ use std::io::{BufRead, BufReader, IsTerminal};
 use std::time::Duration;
 
 use chronik_client::{
-    Acks, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
+    Acks, Client, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
 };
 use chronik_io::{Clock, ExitCode};
 use chronik_protocol::{Codec, RecordHeader};
+use chronik_server::settings::nearest;
 use chronik_types::{PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};
@@ -230,9 +231,10 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let target = cluster::target(args)?;
     let connect = async {
         let client = cluster::connect_within(&target, limit).await?;
-        Producer::new(client, options)
-            .await
-            .map_err(cluster::explain)
+        let producer = Producer::new(client.clone(), options).await;
+        let producer = producer.map_err(cluster::explain)?;
+        note_similar_topic(&client, topic(args)).await;
+        Ok::<_, Failure>(producer)
     };
     let producer = timeout(limit + GRACE, connect).await;
     let producer = producer.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
@@ -258,6 +260,26 @@ async fn produce(args: &ArgMatches) -> Outcome {
     report(summary)
 }
 
+fn topic(args: &ArgMatches) -> &str {
+    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
+    topic
+}
+
+/// The first record creates a missing topic, also a mistyped one. Errors are left to the producer.
+async fn note_similar_topic(client: &Client, topic: &str) {
+    if client.has_topic(topic).await.unwrap_or(true) {
+        return;
+    }
+    let known = client.all_topics().await.unwrap_or_default();
+    let similar = nearest(topic, known.keys().map(String::as_str));
+    // Another client may have created the topic meanwhile.
+    if let Some(similar) = similar.filter(|similar| *similar != topic) {
+        super::output::note(&format!(
+            "note: topic {topic} does not exist yet; did you mean {similar}?"
+        ));
+    }
+}
+
 fn timed_out(limit: Duration) -> String {
     format!("the cluster did not respond within {limit:?} (--timeout)")
 }
@@ -273,7 +295,6 @@ async fn send_all(
     collected: &mpsc::UnboundedSender<Sent>,
     is_failed: &watch::Receiver<bool>,
 ) -> Result<(), (Place, String)> {
-    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
     let (common, input, clock) = (Common::new(args), input(args), Clock::real());
     let mut pieces = read(&input);
     let mut is_first = true;
@@ -289,7 +310,7 @@ async fn send_all(
                 Ok(Some(given)) => given,
                 Err(reason) => return Err((place, reason)),
             };
-            let sending = send(producer, topic, &common, given, now);
+            let sending = send(producer, topic(args), &common, given, now);
             // The first record waits for the topic's metadata, and later ones only for earlier records.
             let sent = match std::mem::take(&mut is_first) {
                 true => timeout(limit + GRACE, sending).await,

@@ -166,3 +166,22 @@ fn a_closed_pipe_does_not_change_the_exit_code() {
         assert_eq!(command.status().unwrap().code(), Some(code), "{args:?}");
     }
 }
+
+#[test]
+fn producing_to_a_new_topic_with_a_similar_name_prints_a_note() {
+    let dir = data_dir();
+    let node = Node::start_with(dir.path(), &["--dev"]);
+    produce(&node, &["orders"], "first\n");
+    assert_eq!(
+        finish(start_produce(&node, &["order"], "second\n")),
+        (
+            Some(0),
+            "note: topic order does not exist yet; did you mean orders?\n".to_owned()
+        )
+    );
+    produce(&node, &["order"], "third\n");
+    assert_eq!(
+        node.run("consume order -o beginning", ""),
+        "second\nthird\n"
+    );
+}
