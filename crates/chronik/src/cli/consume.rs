@@ -25,6 +25,7 @@ use super::{Failure, Outcome, cluster, output, partitions};
 use cluster::explain;
 
 const INTERRUPTED: &str = "before the interruption";
+const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn command() -> Command {
     let flag = |name: &'static str, help: &'static str| {
@@ -272,9 +273,12 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
         None => Some(reading.await),
         Some(timeout) => tokio::time::timeout(timeout, reading).await.ok(),
     };
-    let flushed = printer.flush();
+    let flushed = match &member {
+        Some((_, signals)) => flush_unless_interrupted(&mut printer, signals).await,
+        None => printer.flush().await,
+    };
     let closed = match member {
-        Some(member) => {
+        Some((member, _)) => {
             let is_printed = flushed.is_ok() && !matches!(in_time, Some(Err(_)));
             Box::pin(member.close(is_printed)).await
         }
@@ -304,6 +308,21 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     }
 }
 
+/// A member handles signals itself, so it must not wait for a blocked output after one.
+async fn flush_unless_interrupted(printer: &mut Printer, signals: &Signals) -> Outcome {
+    let interrupted = async {
+        signals.wait_for(1).await;
+        tokio::time::sleep(FLUSH_AFTER_SIGNAL_MAX).await;
+    };
+    tokio::select! {
+        flushed = printer.flush() => flushed,
+        () = interrupted => Err(Failure::new(
+            ExitCode::Failure,
+            "interrupted while standard output was blocked; the group will receive the records since the last commit again",
+        )),
+    }
+}
+
 fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     match plan.count {
         Some(count) if printed < count => Err(Failure::new(
@@ -319,7 +338,7 @@ async fn read(
     args: &ArgMatches,
     plan: &Plan,
     printer: &mut Printer,
-    member: &mut Option<Member>,
+    member: &mut Option<(Member, Signals)>,
 ) -> Result<&'static str, Failure> {
     const END: &str = "before the end of the topic";
     let topics = args.get_many::<String>("TOPIC").into_iter().flatten();
@@ -338,7 +357,8 @@ async fn read(
     };
     if let Some(group) = args.get_one::<String>("group") {
         let signals = Signals::install()?;
-        let member = member.insert(Member::new(client, group, topics, plan, options));
+        let joining = Member::new(client, group, topics, plan, options);
+        let (member, signals) = member.insert((joining, signals));
         return tokio::select! {
             biased;
             () = signals.wait_for(1) => Ok(INTERRUPTED),
@@ -387,6 +407,7 @@ async fn ranges(
     if let Some(count) = plan.last {
         let newest = last::newest(client, &bounds, count, options).await;
         for record in newest.map_err(explain)? {
+            printer.reserve().await?;
             printer.print(&record)?;
         }
         if plan.stop != Stop::Never {

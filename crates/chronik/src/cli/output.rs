@@ -50,16 +50,20 @@ impl Output {
 
     /// Writes a line of JSON.
     pub(super) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), Failure> {
-        let text = serde_json::to_string(value).map_err(|error| {
-            Failure::new(ExitCode::Failure, format!("cannot write JSON: {error}"))
-        })?;
-        self.line(&text)
+        self.bytes(json_line(value)?.as_bytes())
     }
 
     /// Makes everything so far visible.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         check(self.writer.flush(), self.exits_when_closed)
     }
+}
+
+/// A line of JSON, with its line end.
+pub(super) fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
+    let text = serde_json::to_string(value)
+        .map_err(|error| Failure::new(ExitCode::Failure, format!("cannot write JSON: {error}")))?;
+    Ok(escape(&text, &['\n', '\t']).into_owned() + "\n")
 }
 
 /// The flag that [`result`] reads.

@@ -139,6 +139,26 @@ fn a_member_that_is_interrupted_before_the_requested_end_fails() {
 }
 
 #[test]
+fn a_member_with_blocked_output_rejoins_its_group_stops_on_a_signal_and_skips_nothing() {
+    let dir = data_dir();
+    let node = start(&dir);
+    let larger_than_a_pipe = format!("first line\n{}", "x".repeat(500_000));
+    let record = json!({ "value": larger_than_a_pipe }).to_string();
+    node.run("produce orders --json", &record);
+    let mut blocked = Member::start(&node, "--from-beginning");
+    assert_eq!(blocked.next(), "first line");
+    let mut other = Member::start(&node, "--from-beginning");
+    wait_for_group(&node, "Stable", 2);
+    for member in [&blocked, &other] {
+        kill_process(Pid::from_child(&member.0), Signal::TERM).unwrap();
+    }
+    assert_eq!(ended(&mut blocked.0), Some(1));
+    ended(&mut other.0);
+    let again = node.run("consume orders -g g --from-beginning -e -f %V", "");
+    assert_eq!(again, larger_than_a_pipe.len().to_string());
+}
+
+#[test]
 fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions() {
     let dir = data_dir();
     let node = start(&dir);

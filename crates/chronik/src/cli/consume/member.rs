@@ -31,6 +31,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The group leader checks for new partitions after this many heartbeats.
 const HEARTBEATS_PER_REFRESH: u32 = 5;
+/// Kafka's `max.poll.interval.ms`: a member whose output is blocked for longer lets its session expire.
+const BLOCKED_MAX: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// For the last commit, and again for leaving.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,9 +44,9 @@ pub(super) struct Member {
     stop: Stop,
     options: FetcherOptions,
     assignment: Option<Assignment>,
-    /// The committed offset and the position of each partition when its assignment ended. A slow reader
-    /// of the output makes the session expire before a commit; without this, the same records would be
-    /// printed for ever.
+    /// The committed offset and the position of each partition when its assignment ended. With a slow
+    /// reader of the output, a rebalance can come before a commit; without this, the same records could
+    /// be printed for ever.
     printed: BTreeMap<(String, PartitionId), (Option<Offset>, Offset)>,
     /// When the current run of failures began.
     failing_since: Option<Instant>,
@@ -152,11 +154,15 @@ impl Member {
         let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeats = 0_u32;
-        while !printer.is_done() {
+        loop {
             let Some(assignment) = &mut self.assignment else {
                 self.assignment = Some(self.join(&coordinator).await?);
                 continue;
             };
+            let generation = assignment.generation;
+            if printer.is_done() {
+                return flush(printer, &self.membership, &coordinator, generation).await;
+            }
             // A member without partitions waits for a rebalance.
             let has_work = !assignment.partitions.is_empty() || self.stop != Stop::Never;
             let next = tokio::select! {
@@ -170,16 +176,16 @@ impl Member {
                     printer.print(&record)?;
                     continue;
                 }
-                Some(Ok(None)) => break,
+                Some(Ok(None)) => {
+                    return flush(printer, &self.membership, &coordinator, generation).await;
+                }
                 // Retention has overtaken this member; joining again finds the new start.
                 Some(Err(ClientError::OffsetOutOfRange { .. })) => true,
                 Some(Err(error)) => return Err(error.into()),
             };
-            printer.flush()?;
+            flush(printer, &self.membership, &coordinator, generation).await?;
             assignment.commit(&self.membership, &coordinator).await?;
-            (self.membership)
-                .heartbeat(&coordinator, assignment.generation)
-                .await?;
+            self.membership.heartbeat(&coordinator, generation).await?;
             self.failing_since = None;
             heartbeats = heartbeats.wrapping_add(1);
             if heartbeats.is_multiple_of(HEARTBEATS_PER_REFRESH) {
@@ -190,7 +196,6 @@ impl Member {
                 self.revoke();
             }
         }
-        Ok(())
     }
 
     async fn join(&mut self, coordinator: &Connection) -> Result<Assignment, ClientError> {
@@ -329,6 +334,23 @@ impl Assignment {
         }
         Ok(())
     }
+}
+
+/// Waits until the output is written, and keeps the session alive meanwhile.
+async fn flush(
+    printer: &mut Printer,
+    membership: &Membership,
+    coordinator: &Connection,
+    generation: i32,
+) -> Result<(), Interrupt> {
+    let deadline = Instant::now() + BLOCKED_MAX;
+    while Instant::now() < deadline {
+        match tokio::time::timeout(HEARTBEAT_INTERVAL, printer.flush()).await {
+            Ok(flushed) => return Ok(flushed?),
+            Err(_) => membership.heartbeat(coordinator, generation).await?,
+        }
+    }
+    Ok(printer.flush().await?)
 }
 
 /// The number of partitions of each topic that exists.

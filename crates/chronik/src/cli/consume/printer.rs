@@ -1,20 +1,30 @@
 //! Prints and counts the records of `chronik consume`.
+//!
+//! Another thread writes the output, so that a slow reader delays neither heartbeats nor signals.
 
 use std::future::ready;
 
 use chronik_client::{ClientError, FetchedRecord, Fetcher};
+use chronik_io::ExitCode;
 use clap::ArgMatches;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::super::format::{Field, Format};
-use super::super::output::Output;
+use super::super::output::{Output, json_line};
 use super::super::record_json::Printed;
 use super::super::{Failure, Outcome};
+
+/// No further record is fetched while this much output waits.
+const BUFFER_BYTES: usize = 1 << 18;
 
 pub(super) struct Printer {
     /// `None` prints JSON.
     format: Option<Format>,
     null: String,
-    out: Output,
+    /// Output that is not being written yet.
+    buffer: Vec<u8>,
+    /// The write of the output before `buffer`.
+    writing: Option<JoinHandle<Outcome>>,
     /// `--count`
     limit: Option<u64>,
     pub(super) printed: u64,
@@ -39,7 +49,8 @@ impl Printer {
         Self {
             format: Some(format).filter(|_| !args.get_flag("json")),
             null: null.clone(),
-            out: Output::with_clean_up(),
+            buffer: Vec::new(),
+            writing: None,
             limit,
             printed: 0,
         }
@@ -50,18 +61,28 @@ impl Printer {
         self.limit.is_some_and(|limit| self.printed >= limit)
     }
 
+    /// Adds a record to the buffer.
     pub(super) fn print(&mut self, record: &FetchedRecord) -> Outcome {
         self.printed += 1;
-        let Some(format) = &self.format else {
-            return self.out.json(&Printed(record));
-        };
-        let mut line = Vec::new();
-        format.print(record, &self.null, &mut line);
-        self.out.bytes(&line)
+        match &self.format {
+            Some(format) => format.print(record, &self.null, &mut self.buffer),
+            None => self.buffer.extend(json_line(&Printed(record))?.as_bytes()),
+        }
+        Ok(())
     }
 
-    pub(super) fn flush(&mut self) -> Outcome {
-        self.out.flush()
+    /// Waits until everything is written. It may be cancelled, and so may the methods below.
+    pub(super) async fn flush(&mut self) -> Outcome {
+        self.start_write().await?;
+        self.finish_write().await
+    }
+
+    /// Waits until the buffer has space for another record.
+    pub(super) async fn reserve(&mut self) -> Outcome {
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.start_write().await?;
+        }
+        Ok(())
     }
 
     /// The fetcher's next record. Flushes the output before it waits.
@@ -69,13 +90,42 @@ impl Printer {
         &mut self,
         fetcher: &mut Fetcher,
     ) -> Result<Result<Option<FetchedRecord>, ClientError>, Failure> {
+        self.reserve().await?;
         tokio::select! {
             biased;
             next = fetcher.next() => Ok(next),
             () = ready(()) => {
-                self.flush()?;
+                self.flush().await?;
                 Ok(fetcher.next().await)
             }
         }
+    }
+
+    async fn start_write(&mut self) -> Outcome {
+        self.finish_write().await?;
+        if !self.buffer.is_empty() {
+            let bytes = std::mem::take(&mut self.buffer);
+            self.writing = Some(spawn_blocking(move || {
+                let mut out = Output::with_clean_up();
+                out.bytes(&bytes).and_then(|()| out.flush())
+            }));
+        }
+        Ok(())
+    }
+
+    async fn finish_write(&mut self) -> Outcome {
+        let Some(writing) = &mut self.writing else {
+            return Ok(());
+        };
+        let written = writing.await.unwrap_or_else(|error| {
+            let text = format!("cannot write to standard output: {error}");
+            Err(Failure::new(ExitCode::Internal, text))
+        });
+        self.writing = None;
+        if written.is_err() {
+            // Later output would follow a gap.
+            self.buffer.clear();
+        }
+        written
     }
 }
