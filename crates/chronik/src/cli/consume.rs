@@ -25,7 +25,7 @@ use super::{Failure, Outcome, cluster, output, partitions};
 use cluster::explain;
 
 const INTERRUPTED: &str = "before the interruption";
-const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(2);
+const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn command() -> Command {
     let flag = |name: &'static str, help: &'static str| {
@@ -274,7 +274,10 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
         Some(timeout) => tokio::time::timeout(timeout, reading).await.ok(),
     };
     let flushed = match &member {
-        Some((_, signals)) => flush_unless_interrupted(&mut printer, signals).await,
+        Some((member, signals)) => tokio::select! {
+            flushed = Box::pin(member.drain(&mut printer)) => flushed,
+            failure = give_up_on_output(signals) => Err(failure),
+        },
         None => printer.flush().await,
     };
     let closed = match member {
@@ -308,19 +311,20 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     }
 }
 
-/// A member handles signals itself, so it must not wait for a blocked output after one.
-async fn flush_unless_interrupted(printer: &mut Printer, signals: &Signals) -> Outcome {
-    let interrupted = async {
+/// After a signal, a member waits for a slow reader only for a limited time, or until a second signal.
+async fn give_up_on_output(signals: &Signals) -> Failure {
+    let patience = async {
         signals.wait_for(1).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        output::note("waiting for the reader of standard output; interrupt again to stop now");
         tokio::time::sleep(FLUSH_AFTER_SIGNAL_MAX).await;
     };
     tokio::select! {
-        flushed = printer.flush() => flushed,
-        () = interrupted => Err(Failure::new(
-            ExitCode::Failure,
-            "interrupted while standard output was blocked; the group will receive the records since the last commit again",
-        )),
+        () = patience => {}
+        () = signals.wait_for(2) => {}
     }
+    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit again";
+    Failure::new(ExitCode::Failure, text)
 }
 
 fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
@@ -407,7 +411,6 @@ async fn ranges(
     if let Some(count) = plan.last {
         let newest = last::newest(client, &bounds, count, options).await;
         for record in newest.map_err(explain)? {
-            printer.reserve().await?;
             printer.print(&record)?;
         }
         if plan.stop != Stop::Never {

@@ -93,9 +93,10 @@ fn the_newest_records_of_several_topics_are_printed_and_old_ones_trimmed() {
 struct Member(Child, Lines<BufReader<ChildStdout>>);
 
 impl Member {
-    fn start(node: &Node, end: &str) -> Self {
+    fn start(node: &Node, flags: &str) -> Self {
         let mut command = Command::new(BINARY);
-        command.args(["consume", "orders", "-g", "g", end, "-b", &node.kafka]);
+        command.args(["consume", "orders", "-g", "g", "-b", &node.kafka]);
+        command.args(flags.split(' '));
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Self(child, lines)
@@ -150,12 +151,30 @@ fn a_member_with_blocked_output_rejoins_its_group_stops_on_a_signal_and_skips_no
     let mut other = Member::start(&node, "--from-beginning");
     wait_for_group(&node, "Stable", 2);
     for member in [&blocked, &other] {
-        kill_process(Pid::from_child(&member.0), Signal::TERM).unwrap();
+        for signal in [Signal::TERM, Signal::INT] {
+            kill_process(Pid::from_child(&member.0), signal).unwrap();
+        }
     }
     assert_eq!(ended(&mut blocked.0), Some(1));
     ended(&mut other.0);
     let again = node.run("consume orders -g g --from-beginning -e -f %V", "");
     assert_eq!(again, larger_than_a_pipe.len().to_string());
+}
+
+#[test]
+fn a_reader_that_is_slower_than_the_timeout_receives_everything_and_the_member_commits() {
+    let dir = data_dir();
+    let node = start(&dir);
+    let larger_than_a_pipe = "x".repeat(500_000);
+    let record = json!({ "value": format!("first line\n{larger_than_a_pipe}") });
+    node.run("produce orders --json", &record.to_string());
+    let mut member = Member::start(&node, "--from-beginning --count=1 --timeout=10s");
+    assert_eq!(member.next(), "first line");
+    // Longer than the timeout, and than the session.
+    std::thread::sleep(Duration::from_secs(17));
+    assert!(member.next() == larger_than_a_pipe);
+    assert_eq!(ended(&mut member.0), Some(0));
+    assert_eq!(node.run("consume orders -g g --from-beginning -e", ""), "");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use chronik_client::{
 };
 use chronik_protocol::ApiKey;
 use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::super::cluster::{explain, words};
 use super::super::load_test::failure;
@@ -112,7 +112,7 @@ impl Member {
                 Err(Interrupt::Output(failure)) => return Err(failure),
                 Err(Interrupt::Cluster(error)) => self.recover(error)?,
             }
-            tokio::time::sleep(RETRY_BACKOFF).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -154,15 +154,12 @@ impl Member {
         let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeats = 0_u32;
-        loop {
+        while !printer.is_done() {
             let Some(assignment) = &mut self.assignment else {
                 self.assignment = Some(self.join(&coordinator).await?);
                 continue;
             };
             let generation = assignment.generation;
-            if printer.is_done() {
-                return flush(printer, &self.membership, &coordinator, generation).await;
-            }
             // A member without partitions waits for a rebalance.
             let has_work = !assignment.partitions.is_empty() || self.stop != Stop::Never;
             let next = tokio::select! {
@@ -176,14 +173,16 @@ impl Member {
                     printer.print(&record)?;
                     continue;
                 }
-                Some(Ok(None)) => {
-                    return flush(printer, &self.membership, &coordinator, generation).await;
-                }
+                Some(Ok(None)) => break,
                 // Retention has overtaken this member; joining again finds the new start.
                 Some(Err(ClientError::OffsetOutOfRange { .. })) => true,
                 Some(Err(error)) => return Err(error.into()),
             };
-            flush(printer, &self.membership, &coordinator, generation).await?;
+            let flush = Flush::start();
+            while flush.needs_heartbeat(printer).await? {
+                self.membership.heartbeat(&coordinator, generation).await?;
+                self.failing_since = None;
+            }
             assignment.commit(&self.membership, &coordinator).await?;
             self.membership.heartbeat(&coordinator, generation).await?;
             self.failing_since = None;
@@ -196,6 +195,7 @@ impl Member {
                 self.revoke();
             }
         }
+        Ok(())
     }
 
     async fn join(&mut self, coordinator: &Connection) -> Result<Assignment, ClientError> {
@@ -213,7 +213,7 @@ impl Member {
                     self.membership
                         .heartbeat(coordinator, generation.id)
                         .await?;
-                    tokio::time::sleep(RETRY_BACKOFF).await;
+                    sleep(RETRY_BACKOFF).await;
                 }
                 fetched => break fetched?,
             }
@@ -270,6 +270,25 @@ impl Member {
         Ok(ranges.collect())
     }
 
+    /// Writes the rest of the output, and keeps the session alive for the last commit.
+    pub(super) async fn drain(&self, printer: &mut Printer) -> Outcome {
+        let flush = Flush::start();
+        while flush.needs_heartbeat(printer).await? {
+            let Some(assignment) = &self.assignment else {
+                continue;
+            };
+            let heartbeat = async {
+                let coordinator = self.membership.connect(&self.client).await?;
+                (self.membership)
+                    .heartbeat(&coordinator, assignment.generation)
+                    .await
+            };
+            // If the session is lost, the last commit reports it.
+            let _ = timeout(CLOSE_TIMEOUT, heartbeat).await;
+        }
+        Ok(())
+    }
+
     /// Commits what has been printed, unless the output failed, and leaves the group.
     pub(super) async fn close(mut self, is_printed: bool) -> Outcome {
         let mut outcome = Ok(());
@@ -285,7 +304,7 @@ impl Member {
                         Err(error) if error.is_retriable() => {}
                         done => return done.map_err(|error| words(&error)),
                     }
-                    tokio::time::sleep(RETRY_BACKOFF).await;
+                    sleep(RETRY_BACKOFF).await;
                 }
             };
             let committed = tokio::time::timeout_at(deadline, commit).await;
@@ -298,7 +317,7 @@ impl Member {
         }
         if self.membership.member_id().is_some() {
             // After a failure the session expires by itself.
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.leave()).await;
+            let _ = timeout(CLOSE_TIMEOUT, self.leave()).await;
         }
         outcome
     }
@@ -336,21 +355,25 @@ impl Assignment {
     }
 }
 
-/// Waits until the output is written, and keeps the session alive meanwhile.
-async fn flush(
-    printer: &mut Printer,
-    membership: &Membership,
-    coordinator: &Connection,
-    generation: i32,
-) -> Result<(), Interrupt> {
-    let deadline = Instant::now() + BLOCKED_MAX;
-    while Instant::now() < deadline {
-        match tokio::time::timeout(HEARTBEAT_INTERVAL, printer.flush()).await {
-            Ok(flushed) => return Ok(flushed?),
-            Err(_) => membership.heartbeat(coordinator, generation).await?,
+/// A wait for the output, which pauses for heartbeats during its first [`BLOCKED_MAX`].
+struct Flush {
+    heartbeats_until: Instant,
+}
+
+impl Flush {
+    fn start() -> Self {
+        Self {
+            heartbeats_until: Instant::now() + BLOCKED_MAX,
         }
     }
-    Ok(printer.flush().await?)
+
+    /// False once everything is written.
+    async fn needs_heartbeat(&self, printer: &mut Printer) -> Result<bool, Failure> {
+        tokio::select! {
+            flushed = printer.flush() => flushed.map(|()| false),
+            () = sleep(HEARTBEAT_INTERVAL), if Instant::now() < self.heartbeats_until => Ok(true),
+        }
+    }
 }
 
 /// The number of partitions of each topic that exists.

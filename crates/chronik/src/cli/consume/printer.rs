@@ -15,7 +15,7 @@ use super::super::record_json::Printed;
 use super::super::{Failure, Outcome};
 
 /// No further record is fetched while this much output waits.
-const BUFFER_BYTES: usize = 1 << 18;
+const BUFFER_BYTES: usize = 1 << 16;
 
 pub(super) struct Printer {
     /// `None` prints JSON.
@@ -77,20 +77,14 @@ impl Printer {
         self.finish_write().await
     }
 
-    /// Waits until the buffer has space for another record.
-    pub(super) async fn reserve(&mut self) -> Outcome {
-        if self.buffer.len() >= BUFFER_BYTES {
-            self.start_write().await?;
-        }
-        Ok(())
-    }
-
     /// The fetcher's next record. Flushes the output before it waits.
     pub(super) async fn next(
         &mut self,
         fetcher: &mut Fetcher,
     ) -> Result<Result<Option<FetchedRecord>, ClientError>, Failure> {
-        self.reserve().await?;
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.start_write().await?;
+        }
         tokio::select! {
             biased;
             next = fetcher.next() => Ok(next),
