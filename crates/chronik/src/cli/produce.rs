@@ -30,6 +30,8 @@ use input::{Input, LineFormat, Piece, Place};
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// Added to `--timeout`, so that the client can report the cause of its own timeout first.
 const GRACE: Duration = Duration::from_millis(250);
+/// A slow cluster must not delay the records for a note.
+const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn command() -> Command {
     Command::new("produce")
@@ -232,12 +234,12 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let connect = async {
         let client = cluster::connect_within(&target, limit).await?;
         let producer = Producer::new(client.clone(), options).await;
-        let producer = producer.map_err(cluster::explain)?;
-        note_similar_topic(&client, topic(args)).await;
-        Ok::<_, Failure>(producer)
+        Ok::<_, Failure>((producer.map_err(cluster::explain)?, client))
     };
-    let producer = timeout(limit + GRACE, connect).await;
-    let producer = producer.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
+    let connected = timeout(limit + GRACE, connect).await;
+    let (producer, client) =
+        connected.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
+    let _ = timeout(NOTE_WAIT_MAX, note_similar_topic(&client, topic(args))).await;
     let (failed, mut has_failed) = watch::channel(false);
     let is_failed = has_failed.clone();
     let (collected, deliveries) = mpsc::unbounded_channel();
