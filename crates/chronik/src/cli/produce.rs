@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::format::unescape;
+use super::load_test::value;
 use super::record_json::Given;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster};
@@ -30,7 +31,7 @@ use input::{Input, LineFormat, Piece, Place};
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// Added to `--timeout`, so that the client can report the cause of its own timeout first.
 const GRACE: Duration = Duration::from_millis(250);
-/// A slow cluster must not delay the records for a note.
+/// The longest that the note on a similar topic may delay the first record.
 const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn command() -> Command {
@@ -239,7 +240,8 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let connected = timeout(limit + GRACE, connect).await;
     let (producer, client) =
         connected.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
-    let _ = timeout(NOTE_WAIT_MAX, note_similar_topic(&client, topic(args))).await;
+    let topic: String = value(args, "TOPIC");
+    let _ = timeout(NOTE_WAIT_MAX, note_similar_topic(&client, &topic)).await;
     let (failed, mut has_failed) = watch::channel(false);
     let is_failed = has_failed.clone();
     let (collected, deliveries) = mpsc::unbounded_channel();
@@ -247,7 +249,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),
-        sent = send_all(args, &producer, limit, &collected, &is_failed) => sent,
+        sent = send_all(args, &topic, &producer, limit, &collected, &is_failed) => sent,
     };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
@@ -260,11 +262,6 @@ async fn produce(args: &ArgMatches) -> Outcome {
         summary.fail(place, reason);
     }
     report(summary)
-}
-
-fn topic(args: &ArgMatches) -> &str {
-    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
-    topic
 }
 
 /// The first record creates a missing topic, also a mistyped one. Errors are left to the producer.
@@ -292,6 +289,7 @@ type Sent = (Place, Instant, Delivery);
 /// Hands the input to the producer, up to the first line that fails.
 async fn send_all(
     args: &ArgMatches,
+    topic: &str,
     producer: &Producer,
     limit: Duration,
     collected: &mpsc::UnboundedSender<Sent>,
@@ -312,7 +310,7 @@ async fn send_all(
                 Ok(Some(given)) => given,
                 Err(reason) => return Err((place, reason)),
             };
-            let sending = send(producer, topic(args), &common, given, now);
+            let sending = send(producer, topic, &common, given, now);
             // The first record waits for the topic's metadata, and later ones only for earlier records.
             let sent = match std::mem::take(&mut is_first) {
                 true => timeout(limit + GRACE, sending).await,
