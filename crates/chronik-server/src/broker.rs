@@ -21,6 +21,10 @@ use chronik_controller::{
     MetadataImage, Requester, TopicImage,
 };
 use chronik_io::Env;
+use chronik_settings::advertised;
+use chronik_settings::broker::BrokerSettings;
+use chronik_settings::internal_topics::creatable;
+use chronik_settings::{Endpoint, NodeConfig};
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, TopicId,
 };
@@ -46,10 +50,6 @@ use crate::security::audit::Audit;
 use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::NodeTls;
-use crate::settings::advertised;
-use crate::settings::broker::BrokerSettings;
-use crate::settings::internal_topics::creatable;
-use crate::settings::{Endpoint, NodeConfig};
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::LogLevels;

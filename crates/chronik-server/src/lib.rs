@@ -14,7 +14,6 @@ mod peer;
 mod replica;
 mod resources;
 mod security;
-pub mod settings;
 mod tasks;
 mod telemetry;
 #[cfg(test)]
@@ -30,7 +29,5 @@ pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};
 pub use security::audit::AUDIT_LOGGER;
 pub use security::tls::check_tls;
-pub use settings::Voter;
 pub use telemetry::health::{Health, Stage};
-pub use telemetry::log_levels::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER};
-pub use telemetry::logger_aliases::with_logger_aliases;
+pub use telemetry::log_levels::{LogLevel, LogLevels};

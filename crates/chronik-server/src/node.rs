@@ -25,6 +25,10 @@ use chronik_controller::{Controller, ControllerSettings, MetadataImage};
 use chronik_io::Env;
 use chronik_io::task::{self, BoxFuture, Owners};
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
+use chronik_settings::features;
+use chronik_settings::{
+    Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter,
+};
 use tokio::sync::watch;
 
 pub use self::start_error::StartError;
@@ -60,8 +64,6 @@ use crate::security::audit::Audit;
 use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::NodeTls;
-use crate::settings::features;
-use crate::settings::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter};
 use crate::tasks::credentials;
 use crate::tasks::lifecycle;
 use crate::tasks::metadata_publisher;

@@ -7,7 +7,6 @@ pub(crate) mod health;
 pub(crate) mod log_levels;
 pub(crate) mod log_metrics;
 pub(crate) mod log_once;
-pub(crate) mod logger_aliases;
 pub(crate) mod metrics;
 pub(crate) mod partition_changes;
 pub(crate) mod process_metrics;

@@ -11,6 +11,8 @@ use chronik_io::{Clock, Env, Exit, Rng};
 use chronik_log::{LogManager, LogManagerOptions};
 use chronik_raft::Member;
 use chronik_replication::MinIsr;
+use chronik_settings::NodeConfig;
+use chronik_settings::topic::{ProduceConfig, TimestampBounds};
 use chronik_types::{DirectoryId, LogIndex, NodeId, Uuid};
 
 use crate::peer::{Peers, Secret};
@@ -19,8 +21,6 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
-use crate::settings::NodeConfig;
-use crate::settings::topic::{ProduceConfig, TimestampBounds};
 use crate::telemetry::scrape::Scrape;
 
 /// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.

@@ -14,8 +14,8 @@ use chronik_io::fs::sim::Fault;
 use chronik_io::fs::{Disk, SimDisk};
 use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
 use chronik_raft::SnapshotLimits;
-use chronik_server::settings::{NodeConfig, Source};
-use chronik_server::{Inspector, Node, Voter};
+use chronik_server::{Inspector, Node};
+use chronik_settings::{NodeConfig, Source, Voter};
 use chronik_types::{ChronikVersion, NodeId, ProducerEpoch, Timestamp};
 use tokio::sync::Notify;
 

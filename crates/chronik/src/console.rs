@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_console::{LoginError, Mode, NodeRequest, Options, Parts, Report};
 use chronik_io::task::BoxFuture;
-use chronik_server::settings::NodeConfig;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
+use chronik_settings::NodeConfig;
 use chronik_types::{NodeId, Principal};
 
 /// The console for a node with these settings; `None` if it is off.

@@ -9,7 +9,8 @@ use std::fmt;
 use std::io;
 
 use chronik_io::sync::Mutex;
-use chronik_server::{LOGGERS, LogLevel, LogLevels, ROOT_LOGGER, with_logger_aliases};
+use chronik_server::{LogLevel, LogLevels};
+use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER, with_logger_aliases};
 use chrono::{DateTime, Datelike, TimeDelta};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;

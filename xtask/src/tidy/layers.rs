@@ -32,6 +32,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chronik-tls", &["chronik-io"]),
     (
+        "chronik-settings",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-controller",
+            "chronik-replication",
+            "chronik-log",
+            "chronik-raft",
+            "chronik-tls",
+        ],
+    ),
+    (
         "chronik-client",
         &[
             "chronik-types",
@@ -52,6 +65,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-log",
             "chronik-raft",
             "chronik-tls",
+            "chronik-settings",
             "chronik-client",
             VARIANTS,
         ],
@@ -93,6 +107,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-log",
             "chronik-tls",
             "chronik-client",
+            "chronik-settings",
             "chronik-server",
             "chronik-verify",
         ],
@@ -124,6 +139,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-log",
             "chronik-raft",
             "chronik-client",
+            "chronik-settings",
             "chronik-server",
             "chronik-verify",
             VARIANTS,

@@ -8,7 +8,6 @@ const SOURCES: &str = "crates/chronik-server/src/";
 /// (module, level, lower modules that it still must not import). A module imports only from lower
 /// levels, never from its own. ARCHITECTURE.md has the same table.
 const MODULES: &[(&str, u8, &[&str])] = &[
-    ("settings", 1, &[]),
     ("resources", 1, &[]),
     ("telemetry", 1, &[]),
     ("net", 2, &[]),

@@ -253,7 +253,7 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
     let code = |line: &str| format!("//! A.\n{line}\n");
     for allowed in [
         "use crate::peer::Peers;",
-        "use crate::{replica::manager, settings::{broker, topic},};",
+        "use crate::{replica::manager, resources::{data_dir, disk_space},};",
         "use super::manager;",
         "#[cfg(test)]\nmod tests { use crate::node::Node; }",
     ] {

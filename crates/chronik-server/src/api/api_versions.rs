@@ -13,10 +13,10 @@ use chronik_protocol::generated::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use chronik_protocol::{ApiKey, Str};
+use chronik_settings::features::SUPPORTED;
 use chronik_types::ErrorCode;
 
 use super::{Access, Answer, Context, Handled, Handler, Refused, TABLE};
-use crate::settings::features::SUPPORTED;
 
 pub(super) struct ApiVersions;
 

@@ -10,11 +10,11 @@ use chronik_controller::{
     IncrementalAlterConfigs,
 };
 use chronik_protocol::Str;
+use chronik_settings::advertised;
 use chronik_types::ErrorCode;
 
 use super::Context;
 use super::config_resource::invalid;
-use crate::settings::advertised;
 use crate::telemetry::log_levels::{LevelChange, LogLevel};
 
 /// The client's own timeout governs; this is what Kafka's clients use.

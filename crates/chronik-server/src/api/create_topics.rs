@@ -15,11 +15,11 @@ use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateT
 use chronik_protocol::generated::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
+use chronik_settings::topic::effective;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicName};
 
 use super::access::denial_error;
 use super::{Access, Context, Handled, Handler, message};
-use crate::settings::topic::effective;
 
 pub(super) struct CreateTopics;
 
@@ -171,7 +171,7 @@ fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<Creatab
                 value: Some(own.map_or(found.value, String::as_str).into()),
                 read_only: false,
                 config_source: match own {
-                    Some(_) => crate::settings::broker::Origin::Topic as i8,
+                    Some(_) => chronik_settings::broker::Origin::Topic as i8,
                     None => found.origin as i8,
                 },
                 is_sensitive: false,

@@ -21,6 +21,7 @@ use chronik_protocol::generated::delete_records_request::{
 use chronik_protocol::generated::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use chronik_settings::topic::is_compacted_only;
 use chronik_types::{ErrorCode, Instant, Offset, PartitionId};
 
 use super::access::TopicKey;
@@ -28,7 +29,6 @@ use super::{Access, Context, Handled, Handler};
 use crate::metadata::change_log::names;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::Partition;
-use crate::settings::topic::is_compacted_only;
 
 const HIGH_WATERMARK: i64 = -1;
 /// This node's own sync may take so long, however short the request's timeout is: a client may give

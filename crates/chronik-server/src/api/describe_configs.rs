@@ -20,6 +20,7 @@ use chronik_protocol::generated::describe_configs_request::{
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
 };
+use chronik_settings::broker::BrokerSettings;
 use chronik_types::ErrorCode;
 
 use self::entries::{Entries, Wanted};
@@ -27,7 +28,6 @@ use self::frame::FrameBuilder;
 use super::access::TopicKey;
 use super::config_resource::{Resource, authorize, described, invalid};
 use super::{Access, Completed, Context, Handled, Handler, message};
-use crate::settings::broker::BrokerSettings;
 
 /// A response up to this size is built without waiting for the memory budget.
 const SMALL_RESPONSE_BYTES: usize = 256 << 10;
@@ -226,8 +226,8 @@ mod tests {
     use chronik_controller::MetadataImage;
 
     use super::*;
-    use crate::settings::{NodeConfig, Source};
     use crate::telemetry::log_levels::NoLogLevels;
+    use chronik_settings::{NodeConfig, Source};
 
     #[test]
     fn the_clusters_secret_is_told_to_be_there_and_not_what_it_is() {

@@ -13,13 +13,13 @@ use chronik_protocol::generated::describe_operations_request::DescribeOperations
 use chronik_protocol::generated::describe_operations_response::{
     DescribeOperationsResponse, DescribedMove, OperatedNode,
 };
+use chronik_settings::broker::BrokerSettings;
 use chronik_types::{ChronikVersion, ErrorCode, NodeId};
 
 use super::operate_cluster::{bytes, count, ids};
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::node_reports::{Scope, level_max};
 use crate::broker::survey::Survey;
-use crate::settings::broker::BrokerSettings;
 
 pub(super) struct DescribeOperations;
 

@@ -16,12 +16,12 @@ use chronik_protocol::generated::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, NodeImage, NodeStall, PartitionData, ReplicaState,
     TopicData,
 };
+use chronik_settings::Endpoint;
 use chronik_types::{ErrorCode, Timestamp, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
-use crate::settings::Endpoint;
 use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.

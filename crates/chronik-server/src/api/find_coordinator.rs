@@ -14,11 +14,11 @@ use chronik_protocol::generated::find_coordinator_request::FindCoordinatorReques
 use chronik_protocol::generated::find_coordinator_response::{
     Coordinator, FindCoordinatorResponse,
 };
+use chronik_settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use chronik_types::ErrorCode;
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::BrokerView;
-use crate::settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -21,11 +21,11 @@ use chronik_protocol::generated::metadata_request::{MetadataRequest, MetadataReq
 use chronik_protocol::generated::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use chronik_settings::features;
 use chronik_types::{ErrorCode, NodeId, TopicId, TopicName};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
-use crate::settings::features;
 use crate::telemetry::health::Stage;
 
 pub(super) struct Metadata;

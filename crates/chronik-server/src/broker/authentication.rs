@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{Credentials, MetadataImage, ScramMechanism};
+use chronik_settings::sasl::Mechanism;
 use chronik_types::{ChronikVersion, Principal};
 
 use super::Broker;
@@ -19,7 +20,6 @@ use crate::security::sasl::metrics::Login;
 use crate::security::sasl::oauthbearer::Bearer;
 use crate::security::sasl::scram::{Challenge, ClientFirst};
 use crate::security::sasl::{CredentialSource, Identity, keys, plain};
-use crate::settings::sasl::Mechanism;
 use crate::telemetry::health::Stage;
 
 /// A longer PLAIN message is refused before it waits for a key derivation.

@@ -10,11 +10,11 @@ use chronik_controller::MetadataImage;
 use chronik_controller::acl::{
     AclOperation, Action, Resource, Ruling, authorize, authorize_any_topic_write,
 };
+use chronik_settings::authorization::SUPER_USERS;
 use chronik_types::{ErrorCode, Principal};
 
 use super::Broker;
 use crate::security::audit::Caller;
-use crate::settings::authorization::SUPER_USERS;
 
 /// How long a request waits for a starting node to load the ACLs.
 const ACL_WAIT_MAX: Duration = Duration::from_secs(2);

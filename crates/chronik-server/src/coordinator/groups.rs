@@ -13,6 +13,8 @@ use chronik_coordinator::{
 use chronik_io::Env;
 use chronik_log::{TransactionalWrite, VerificationGuard};
 use chronik_protocol::Str;
+use chronik_settings::NodeConfig;
+use chronik_settings::internal_topics::CONSUMER_OFFSETS;
 use chronik_types::{ErrorCode, PartitionId, TransactionMarker};
 
 use super::CoordinatorRuntime;
@@ -20,8 +22,6 @@ use super::served_shard::{ServedShard, ShardEvent};
 use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
-use crate::settings::NodeConfig;
-use crate::settings::internal_topics::CONSUMER_OFFSETS;
 
 /// See the module's documentation.
 pub(crate) struct GroupCoordinator {

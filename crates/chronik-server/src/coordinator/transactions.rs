@@ -16,6 +16,7 @@ use chronik_coordinator::transaction::{
 };
 use chronik_io::Env;
 use chronik_protocol::Str;
+use chronik_settings::NodeConfig;
 use chronik_types::{
     ErrorCode, PartitionId, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition,
     TransactionVersion,
@@ -26,7 +27,6 @@ use self::metrics::TransactionMetrics;
 use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::manager::ReplicaManager;
-use crate::settings::NodeConfig;
 
 /// See the module's documentation.
 pub(crate) struct TransactionCoordinator {

@@ -22,6 +22,7 @@ use axum::{Extension, Router, middleware};
 use chronik_controller::acl::Resource;
 use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
+use chronik_settings::Endpoint;
 use serde_json::Value;
 
 use self::gateway::{Console, Gateway};
@@ -29,7 +30,6 @@ use self::login::Viewer;
 use crate::broker::Broker;
 use crate::net::bind::{BindError, bind_http};
 use crate::security::tls::TlsListener;
-use crate::settings::Endpoint;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::stalls::Stall;
 

@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_settings::SessionTiming;
 use chronik_types::{BrokerEpoch, ChronikVersion, Instant, NodeId};
 use tokio::sync::Notify;
-
-use crate::settings::SessionTiming;
 
 /// A timer that is so late tells that this process did not run.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
@@ -301,7 +300,7 @@ mod tests {
         });
         let mut image = two_brokers();
         let upgraded = BrokerRegistered {
-            features: crate::settings::features::supported(),
+            features: chronik_settings::features::supported(),
             amends: Some(BROKER_EPOCH),
             ..broker(ONE)
         };

@@ -390,7 +390,7 @@ mod tests {
     use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Durability, Uuid};
 
     use super::*;
-    use crate::settings::SessionTiming;
+    use chronik_settings::SessionTiming;
 
     const NODE: NodeId = NodeId::new(1);
     const ID: Uuid = Uuid::from_bytes([1; 16]);

@@ -31,6 +31,8 @@ use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
 use chronik_io::Env;
 use chronik_raft::{Address, Member, QuorumState, RaftNode, TransportFuture};
+use chronik_settings::NodeConfig;
+use chronik_settings::{ANY_NODE, Voter};
 use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Instant, NodeId, Uuid};
 use tokio::sync::watch;
 
@@ -40,8 +42,6 @@ use crate::metadata::membership::{Join, Joined};
 use crate::metadata::quorum::{UNHEARD_MAX, address_of};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::resources::data_dir::{DataDir, Membership};
-use crate::settings::NodeConfig;
-use crate::settings::{ANY_NODE, Voter};
 use messages::{Form, Introduction};
 
 const RETRY_MIN: Duration = Duration::from_millis(20);

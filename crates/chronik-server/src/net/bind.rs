@@ -6,9 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chronik_io::net::TcpListener;
+use chronik_settings::Endpoint;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::settings::Endpoint;
 
 /// An address that could not be listened on.
 #[derive(Debug)]

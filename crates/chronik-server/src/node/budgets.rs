@@ -1,10 +1,10 @@
 //! How a node's memory for clients is shared out.
 
 use chronik_io::Env;
+use chronik_settings::NodeConfig;
 
 use crate::resources::memory_budget::{Budget, CONNECTION_BYTES};
 use crate::resources::request_budget::RequestBudget;
-use crate::settings::NodeConfig;
 
 /// What may be held for clients, by what for.
 pub(super) struct Budgets {

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use chronik_io::net::TcpListener;
+use chronik_settings::{Endpoint, NodeConfig};
 use chronik_tls::ClientAuth;
 
 use super::StartError;
 use crate::net::bind::bind;
 use crate::security::tls::client_auth;
-use crate::settings::{Endpoint, NodeConfig};
 
 /// The Kafka listeners and their addresses, in the order of the settings.
 pub(super) async fn for_clients(

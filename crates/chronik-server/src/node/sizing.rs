@@ -6,8 +6,7 @@ use std::path::Path;
 use chronik_io::Env;
 use chronik_log::LogManagerOptions;
 use chronik_raft::RaftOptions;
-
-use crate::settings::NodeConfig;
+use chronik_settings::NodeConfig;
 
 const MIB: u64 = 1 << 20;
 

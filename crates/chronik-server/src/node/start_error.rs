@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use chronik_io::MOVE_ASIDE;
 use chronik_raft::RaftStartError;
+use chronik_settings::Endpoint;
+use chronik_settings::Voter;
 use chronik_types::NodeId;
 
 use crate::metadata::formation;
 use crate::net::bind::BindError;
 use crate::resources::data_dir::DataDirError;
-use crate::settings::Endpoint;
-use crate::settings::Voter;
 
 /// Why a node did not start.
 #[derive(Debug)]

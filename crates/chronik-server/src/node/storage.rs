@@ -6,6 +6,8 @@ use std::sync::Arc;
 use chronik_controller::MetadataImage;
 use chronik_io::Env;
 use chronik_log::{LogManager, LogManagerOptions, Progress, RecoveryReport};
+use chronik_settings::NodeConfig;
+use chronik_settings::broker::BrokerSettings;
 use chronik_types::Durability;
 
 use super::StartError;
@@ -13,8 +15,6 @@ use super::sizing::Sizing;
 use crate::replica::replication;
 use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space;
-use crate::settings::NodeConfig;
-use crate::settings::broker::BrokerSettings;
 
 /// Locks the directory, or makes it.
 pub(super) async fn open(

@@ -9,10 +9,10 @@ use chronik_controller::{
 };
 use chronik_io::fs::RealDisk;
 use chronik_io::{Clock, Exit, ExitCode, Rng};
+use chronik_settings::Source;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::settings::Source;
 
 /// For whatever a busy machine takes.
 const DEADLINE: Duration = Duration::from_secs(60);

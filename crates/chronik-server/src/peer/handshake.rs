@@ -13,7 +13,6 @@
 //! Over TLS the proofs also cover the answerer's certificate (channel binding), so a proxy that ends
 //! TLS with another certificate cannot pass them on.
 
-use crate::settings::ANY_NODE;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::Rng;
 use chronik_raft::{Member, read_member, write_member};
+use chronik_settings::ANY_NODE;
 use chronik_types::{ClusterId, NodeId, Uuid};
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;

@@ -24,7 +24,7 @@ use super::{Channel, Identity, PeerApiKey, Secret};
 
 /// The listener under which a broker registers its address for other nodes. Names of clients'
 /// listeners are in capitals.
-pub(crate) const LISTENER: &str = crate::settings::INTERNAL_LISTENER;
+pub(crate) const LISTENER: &str = chronik_settings::INTERNAL_LISTENER;
 
 /// Who calls.
 #[derive(Clone)]
@@ -288,7 +288,7 @@ mod tests {
 
     use super::*;
     use crate::peer::{frame, handshake};
-    use crate::settings::ANY_NODE;
+    use chronik_settings::ANY_NODE;
 
     fn identity(node: i32) -> Identity {
         Identity {

@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
 use chronik_io::sync::{RwLock, RwLockWriteGuard};
 use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
+use chronik_settings::NodeConfig;
 use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
 use tokio::task::coop::consume_budget;
 
@@ -31,7 +32,6 @@ use crate::replica::partition::{Partition, PartitionError};
 use crate::replica::replication::fetcher::Fetchers;
 use crate::replica::replication::throttle::ThrottleLists;
 use crate::replica::replication::{Replication, TopicIdPartition};
-use crate::settings::NodeConfig;
 use crate::telemetry::topic_metrics::Traffic;
 
 /// See the module's documentation.

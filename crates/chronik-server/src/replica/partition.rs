@@ -31,6 +31,7 @@ use chronik_replication::{
     Acks, AppendRefused, BacklogSync, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings,
     Registration,
 };
+use chronik_settings::topic::ProduceConfig;
 use chronik_types::{
     Durability, Instant, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId, TopicName,
 };
@@ -46,7 +47,6 @@ use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
 use crate::replica::replication::throttle::ThrottledReplicas;
 use crate::replica::replication::{Replication, TopicIdPartition};
-use crate::settings::topic::ProduceConfig;
 use crate::telemetry::topic_metrics::TopicTraffic;
 
 /// A partition's current leader, for clients that asked the wrong node.

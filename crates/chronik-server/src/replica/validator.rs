@@ -17,6 +17,7 @@ use chronik_protocol::{
     validate,
 };
 use chronik_replication::Acks;
+use chronik_settings::topic::ProduceConfig;
 use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 pub(crate) use allowance::Allowance;
@@ -25,7 +26,6 @@ pub(crate) use record_errors::RecordError;
 
 use crate::replica::error_code::Failure;
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
-use crate::settings::topic::ProduceConfig;
 
 /// The records of a larger uncompressed batch are checked on a blocking thread.
 const INLINE_UNCOMPRESSED_BYTES: usize = 2 << 20;

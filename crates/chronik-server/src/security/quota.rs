@@ -18,6 +18,7 @@ use std::time::Duration;
 use chronik_controller::QuotaKey;
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
+use chronik_settings::quotas::QuotaWindows;
 use prometheus_client::metrics::MetricType;
 
 use self::buckets::Buckets;
@@ -26,7 +27,6 @@ pub(crate) use self::connections::{ConnectionGate, ConnectionPermit};
 use self::rate::SampledRate;
 pub(crate) use self::request::{Mute, RequestQuota};
 use self::token_bucket::TokenBucket;
-use crate::settings::quotas::QuotaWindows;
 use crate::telemetry::scrape::Scrape;
 
 /// How many buckets of each quota have a series in the metrics: the fullest ones.
@@ -171,7 +171,7 @@ mod testing {
 
     use chronik_types::Instant;
 
-    use crate::settings::quotas::Window;
+    use chronik_settings::quotas::Window;
 
     /// Kafka's default.
     pub(super) const WINDOW: Window = Window {

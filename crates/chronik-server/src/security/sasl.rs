@@ -24,13 +24,13 @@ use std::time::Duration;
 use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
 use chronik_io::sync::Mutex;
 use chronik_io::{Clock, Env};
+use chronik_settings::NodeConfig;
 use chronik_types::{Instant, Principal, Timestamp};
 
 use self::jwks::Jwks;
 use self::metrics::LoginMetrics;
 use self::passwords::PasswordChecker;
 use self::sessions::Sessions;
-use crate::settings::NodeConfig;
 
 /// Logins share one read barrier in this time, so that a flood does not load the controller.
 const BARRIER_SPACING: Duration = Duration::from_millis(10);

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_io::{Clock, task};
+use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
 use chronik_tls::{Certificate, ClientAuth, Role, TlsContext, TlsSettings};
 use chronik_types::Principal;
 use prometheus_client::metrics::MetricType;
 
 use self::principal_mapping::PrincipalMapping;
-use crate::settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
 use crate::telemetry::scrape::Scrape;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);

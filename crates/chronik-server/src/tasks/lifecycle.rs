@@ -26,6 +26,7 @@ use chronik_controller::{
     WantedStatus,
 };
 use chronik_raft::RaftNode;
+use chronik_settings::features::{initial_levels, supported};
 use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
 use tokio::sync::watch;
 
@@ -34,7 +35,6 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::peer;
-use crate::settings::features::{initial_levels, supported};
 use crate::telemetry::health::Stage;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);

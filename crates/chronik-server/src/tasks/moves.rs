@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use chronik_controller::{ControllerRequest, ControllerResponse, Drain, MetadataImage, Operation};
 use chronik_raft::{Leadership, RaftNode};
+use chronik_settings::broker::{BrokerSettings, MoveSettings};
 use chronik_types::{ChronikVersion, Instant};
 use tokio::sync::watch;
 
 use self::auto_rebalance::{AutoRebalance, Nodes};
 use crate::broker::Broker;
-use crate::settings::broker::{BrokerSettings, MoveSettings};
 
 /// A pending step is tried again after this time even if the metadata has not changed.
 const STEP_RETRY: Duration = Duration::from_millis(250);

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use chronik_controller::{ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas};
 use chronik_raft::RaftNode;
+use chronik_settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use crate::broker::Broker;
-use crate::settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 /// Runs for ever.
 pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {

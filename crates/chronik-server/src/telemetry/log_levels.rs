@@ -7,20 +7,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use chronik_controller::ApiError;
+use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
 use chronik_types::ErrorCode;
-
-/// The logger that counts where no other one says more.
-pub const ROOT_LOGGER: &str = "root";
-
-/// Crates that log; what is below one of them may be named too.
-pub const LOGGERS: &[&str] = &[
-    "chronik",
-    "chronik_io",
-    "chronik_log",
-    "chronik_raft",
-    "chronik_server",
-    "openraft",
-];
 
 /// Loggers with a level of their own at most: a filter is asked for every line.
 const LEVELS_MAX: usize = 100;

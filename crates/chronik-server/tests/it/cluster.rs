@@ -12,8 +12,8 @@ use chronik_client::{
 };
 use chronik_io::{Clock, Env, Exit, Rng};
 use chronik_protocol::generated as m;
-use chronik_server::settings::{Endpoint, NodeConfig, Source};
-use chronik_server::{Node, StartError, Voter};
+use chronik_server::{Node, StartError};
+use chronik_settings::{Endpoint, NodeConfig, Source, Voter};
 use chronik_testkit::Reserved;
 use chronik_types::{NodeId, Offset, PartitionId};
 

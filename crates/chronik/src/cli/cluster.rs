@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use chronik_client::{Client, ClientError, ClientOptions};
 use chronik_io::ExitCode;
-use chronik_server::settings::nearest;
+use chronik_settings::nearest;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 

@@ -5,7 +5,7 @@ mod import;
 mod in_words;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{SETTINGS, Setting, Source};
+use chronik_settings::{SETTINGS, Setting, Source};
 use clap::{Arg, ArgMatches, Command, ValueHint};
 use serde_json::{Value, json};
 

@@ -17,7 +17,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
+use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use chronik_server::settings::{Endpoint, HTTP_LISTENER, Setting, parse_endpoints};
+use chronik_settings::{Endpoint, HTTP_LISTENER, Setting, parse_endpoints};
 use chronik_tls::rustls::pki_types::ServerName;
 use chronik_tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 use chronik_tls::{Store, TlsSettings};

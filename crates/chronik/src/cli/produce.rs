@@ -14,7 +14,7 @@ use chronik_client::{
 };
 use chronik_io::{Clock, ExitCode};
 use chronik_protocol::{Codec, RecordHeader};
-use chronik_server::settings::nearest;
+use chronik_settings::nearest;
 use chronik_types::{PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};

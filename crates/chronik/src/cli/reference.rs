@@ -1,6 +1,6 @@
 //! Generates `docs/cli.md` from the command tree, and fails when that page is out of date.
 
-use chronik_server::settings::Setting;
+use chronik_settings::Setting;
 use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\

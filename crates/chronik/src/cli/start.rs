@@ -5,8 +5,8 @@ mod summary;
 use std::sync::Arc;
 
 use chronik_io::{Env, ExitCode};
-use chronik_server::settings::{NodeConfig, Source};
 use chronik_server::{Node, StartError};
+use chronik_settings::{NodeConfig, Source};
 use clap::{ArgMatches, Command};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};

@@ -6,7 +6,7 @@ mod describe;
 mod trim;
 
 use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
-use chronik_server::settings::Scope;
+use chronik_settings::Scope;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
@@ -163,7 +163,7 @@ pub(super) fn parse_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
             // The broker validates whatever is not a number with a unit.
-            let plain = chronik_server::settings::without_unit(name.trim(), value);
+            let plain = chronik_settings::without_unit(name.trim(), value);
             let value = plain.unwrap_or_else(|_| value.trim().to_owned());
             Ok((name.trim().to_owned(), value))
         }

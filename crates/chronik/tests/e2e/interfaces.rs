@@ -183,7 +183,7 @@ fn modules(folder: &Path, module: &str, found: &mut Vec<(String, String)>) {
 #[test]
 fn every_logger_name_still_covers_its_events() {
     let mut sources = Vec::new();
-    for name in chronik_server::LOGGERS
+    for name in chronik_settings::loggers::LOGGERS
         .iter()
         .filter(|name| name.starts_with("chronik"))
     {
@@ -195,14 +195,14 @@ fn every_logger_name_still_covers_its_events() {
         );
     }
     for (logger, events) in section("loggers") {
-        let filter = chronik_server::with_logger_aliases(logger);
+        let filter = chronik_settings::loggers::with_logger_aliases(logger);
         let covers = |module: &str| filter.split(',').any(|name| module.starts_with(name));
         for event in events {
             let call = format!("event = \"{event}\"");
             let mut covered = sources.iter().filter(|(module, _)| covers(module));
             assert!(
                 covered.any(|(_, source)| source.contains(&call)),
-                "{logger} no longer covers {event}: add a row to telemetry/logger_aliases.rs"
+                "{logger} no longer covers {event}: add a row to loggers.rs of chronik-settings"
             );
         }
     }

@@ -12,11 +12,11 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
+use chronik_settings::broker::{BrokerSettings, Effective, Origin};
+use chronik_settings::topic::effective;
+use chronik_settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
 use chronik_types::TopicName;
 
-use crate::settings::broker::{BrokerSettings, Effective, Origin};
-use crate::settings::topic::effective;
-use crate::settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
 use crate::telemetry::log_levels::LogLevels;
 
 /// What is shown of each configuration, and of what.

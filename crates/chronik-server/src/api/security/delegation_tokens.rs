@@ -21,11 +21,11 @@ use chronik_protocol::generated::{
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
+use chronik_settings::sasl::TokenConfig;
 use chronik_types::{ErrorCode, Principal, Timestamp, Uuid};
 
 use super::super::{Access, Context, Handled, Handler};
 use crate::security::sasl::keys;
-use crate::settings::sasl::TokenConfig;
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;

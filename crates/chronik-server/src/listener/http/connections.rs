@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
+use chronik_settings::HTTP_LISTENER;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -22,7 +23,6 @@ use tokio::task::JoinHandle;
 
 use super::login::Client;
 use crate::security::tls::TlsListener;
-use crate::settings::HTTP_LISTENER;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
 const CONNECTIONS_MAX: usize = 128;

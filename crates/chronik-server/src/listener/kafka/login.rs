@@ -18,6 +18,7 @@ use chronik_protocol::generated::{
 use chronik_protocol::{
     ApiKey, Limits, Request, Response, Rope, decode_request_header, encode_response,
 };
+use chronik_settings::sasl::{Mechanism, SaslListener};
 use chronik_types::{ErrorCode, Instant};
 
 use super::{Connection, End};
@@ -28,7 +29,6 @@ use crate::resources::request_budget::RequestReservation;
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::sessions::{Registration, Revocation};
 use crate::security::sasl::{CredentialSource, Identity};
-use crate::settings::sasl::{Mechanism, SaslListener};
 
 /// A client needs a second ApiVersions request if the node does not know its first one's version.
 const API_VERSIONS_MAX: usize = 3;

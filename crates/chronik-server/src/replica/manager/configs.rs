@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_controller::{MetadataImage, TopicImage};
+use chronik_settings::broker::BrokerSettings;
+use chronik_settings::topic::{log_config, produce_rules};
 use chronik_types::{ChronikVersion, Durability};
 use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
-use crate::settings::broker::BrokerSettings;
-use crate::settings::topic::{log_config, produce_rules};
 
 impl ReplicaManager {
     /// What a broker's configurations say counts for its logs, and for what topics do not say

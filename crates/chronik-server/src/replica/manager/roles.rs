@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
+use chronik_settings::topic::{log_config, produce_rules};
 use chronik_types::{BrokerEpoch, PartitionId};
 
 use super::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, registration};
 use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
-use crate::settings::topic::{log_config, produce_rules};
 
 impl ReplicaManager {
     /// Opens a partition if it lies here, and leads or follows once the metadata has this process's

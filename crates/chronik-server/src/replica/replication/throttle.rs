@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_io::sync::Mutex;
+use chronik_settings::broker::ReplicationRates;
 use chronik_types::Instant;
 use prometheus_client::metrics::MetricType;
 
@@ -31,7 +32,6 @@ pub(crate) use queue::ThrottledQueue;
 pub(crate) use replicas::{ThrottleLists, ThrottledReplicas};
 
 use super::wire::Grant;
-use crate::settings::broker::ReplicationRates;
 use crate::telemetry::scrape::Scrape;
 
 /// One of a node's rates.

@@ -3,10 +3,10 @@
 //! As in Kafka, a record has at most one error, and its key is checked before its timestamp.
 
 use chronik_protocol::{BatchHeader, RecordInfo, TimestampType};
+use chronik_settings::topic::{ProduceConfig, TimestampBounds};
 
 use super::Rejected;
 use crate::replica::partition::PartitionName;
-use crate::settings::topic::{ProduceConfig, TimestampBounds};
 
 const NO_TIMESTAMP: i64 = -1;
 

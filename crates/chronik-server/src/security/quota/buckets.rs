@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_settings::quotas::Window;
 use chronik_types::Instant;
-
-use crate::settings::quotas::Window;
 
 /// The memory of one generation: about 10,000 buckets with Kafka's default window.
 const GENERATION_BYTES_MAX: usize = 5 << 20;

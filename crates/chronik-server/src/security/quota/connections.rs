@@ -16,15 +16,15 @@ use std::time::Duration;
 
 use chronik_controller::{MetadataImage, QuotaKey};
 use chronik_io::sync::Mutex;
+use chronik_settings::NodeConfig;
+use chronik_settings::broker::BrokerSettings;
+use chronik_settings::quotas::ConnectionLimits;
 use chronik_types::Instant;
 use prometheus_client::metrics::MetricType;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::Quotas;
 use super::rate::SampledRate;
-use crate::settings::NodeConfig;
-use crate::settings::broker::BrokerSettings;
-use crate::settings::quotas::ConnectionLimits;
 use crate::telemetry::scrape::Scrape;
 
 /// The throttled connections that a listener holds open; further ones are closed at once.

@@ -9,10 +9,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use chronik_settings::quotas::Window;
 use chronik_types::Instant;
 
 use super::throttle_time;
-use crate::settings::quotas::Window;
 
 /// The recent usage of one bucket.
 #[derive(Debug, Default)]

@@ -249,8 +249,8 @@ mod tests {
 
     use super::super::testing::WINDOW;
     use super::*;
-    use crate::settings::quotas::QuotaWindows;
     use crate::testing::apply;
+    use chronik_settings::quotas::QuotaWindows;
 
     /// Makes the quota of a request of 1500 bytes from a user and client id, under these quotas for
     /// the default user.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use chronik_settings::sasl::Mechanism;
+
 use super::jwt::TokenError;
-use crate::settings::sasl::Mechanism;
 
 /// Why a login failed. No variant holds a part of a SASL message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

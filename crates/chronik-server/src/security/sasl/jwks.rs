@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::Env;
+use chronik_settings::sasl::OAuthConfig;
 use chronik_types::Instant;
 use tokio::sync::{Notify, watch};
 
 use super::download::{Location, read_file};
 use super::failure::{Failure, Unavailable};
 use super::jwt::{Claims, KeySet, TokenError};
-use crate::settings::sasl::OAuthConfig;
 
 const ON_DEMAND_SPACING: Duration = Duration::from_secs(1);
 const FETCH_MAX: Duration = Duration::from_secs(5);

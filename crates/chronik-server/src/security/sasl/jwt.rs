@@ -11,11 +11,10 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use chronik_settings::sasl::OAuthConfig;
 use chronik_types::Timestamp;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
-
-use crate::settings::sasl::OAuthConfig;
 
 /// Limits the parsing that an unauthenticated client can cause.
 const TOKEN_BYTES_MAX: usize = 64 << 10;

@@ -8,7 +8,7 @@ use chronik_client::{Connection, GroupOffsets, IfMissing};
 use chronik_controller::{MetadataEntry, MetadataRecord};
 use chronik_protocol::generated as m;
 use chronik_raft::{Member, NoTransport, RaftNode, RaftOptions};
-use chronik_server::Voter;
+use chronik_settings::Voter;
 
 use super::{Cluster, client, env, in_time, ready, three_vote};
 use crate::log;

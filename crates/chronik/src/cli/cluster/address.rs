@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{Endpoint, NodeConfig};
+use chronik_settings::{Endpoint, NodeConfig};
 use clap::{Arg, ArgMatches};
 
 use super::super::connection::settings::without_listener_name;
@@ -91,7 +91,7 @@ fn told(config: &NodeConfig) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_server::settings::Source;
+    use chronik_settings::Source;
 
     use super::*;
 

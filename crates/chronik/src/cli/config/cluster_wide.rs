@@ -4,7 +4,7 @@
 //! A cluster keeps every setting that Kafka has, also those that do nothing here: both say so.
 
 use chronik_client::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
-use chronik_server::settings::{Scope, Setting, broker_setting_effect, without_effect};
+use chronik_settings::{Scope, Setting, broker_setting_effect, without_effect};
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use chronik_io::ExitCode;
-use chronik_server::settings::{Kind, Setting, Source, broker_setting_effect, is_kept_by_cluster};
+use chronik_settings::{Kind, Setting, Source, broker_setting_effect, is_kept_by_cluster};
 use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};

@@ -2,8 +2,7 @@
 //!
 //! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
-use chronik_server::Voter;
-use chronik_server::settings::{InternalTls, NodeConfig};
+use chronik_settings::{InternalTls, NodeConfig, Voter};
 use chronik_types::SecurityProtocol;
 
 /// Data directory, listeners and cluster membership, a sentence each.
@@ -94,7 +93,7 @@ fn cluster(config: &NodeConfig) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chronik_server::settings::Source;
+    use chronik_settings::Source;
     use expect_test::{Expect, expect};
 
     use super::*;

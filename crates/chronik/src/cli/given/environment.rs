@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use chronik_server::settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
+use chronik_settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
 
 use super::super::connection;
 use super::{Given, kafka};

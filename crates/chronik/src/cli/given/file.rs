@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use chronik_server::settings::Source;
+use chronik_settings::Source;
 
 use super::{Given, properties};
 

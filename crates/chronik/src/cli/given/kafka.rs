@@ -3,7 +3,7 @@
 //! `start`, `config check` and `config import` share it. A listener that Kafka reserves for
 //! controllers never serves clients, and a member of a cluster never becomes a cluster of its own.
 
-use chronik_server::settings::{
+use chronik_settings::{
     Endpoint, RENAMED, SETTINGS, Setting, Source, broker_setting_effect, is_kept_by_cluster,
     nearest, without_unit,
 };

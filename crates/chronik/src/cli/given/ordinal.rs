@@ -2,7 +2,7 @@
 //!
 //! The node ID equals the ordinal, so that an operator who removes node N removes pod N.
 
-use chronik_server::settings::{Setting, Source};
+use chronik_settings::{Setting, Source};
 
 use super::{Given, kafka};
 

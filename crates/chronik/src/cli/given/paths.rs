@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use chronik_server::settings::{Kind, Setting};
+use chronik_settings::{Kind, Setting};
 
 use super::Given;
 

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use chronik_server::Node;
-use chronik_server::settings::NodeConfig;
+use chronik_settings::NodeConfig;
 use clap::ArgMatches;
 use serde_json::json;
 

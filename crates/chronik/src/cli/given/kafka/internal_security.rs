@@ -1,7 +1,7 @@
 //! Carries the security of Kafka's controller and inter-broker listeners over to the internal
 //! listener, which does the work of both: if either has TLS, nodes require TLS.
 
-use chronik_server::settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
+use chronik_settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
 use chronik_types::SecurityProtocol;
 
 use super::{CONTROLLER_NAMES, Translation, items};

@@ -51,7 +51,7 @@ pub struct NodeConfig {
     /// `chronik.cluster.secret.file`, for the caller to read.
     pub cluster_secret_file: Option<PathBuf>,
     /// `sasl.*`, `delegation.token.*` and `chronik.admin.*`
-    pub(crate) sasl: SaslConfig,
+    pub sasl: SaslConfig,
     /// `node.id`
     pub node_id: NodeId,
     /// `broker.rack`
@@ -83,7 +83,7 @@ pub struct NodeConfig {
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
     /// `chronik.create.topics`
-    pub(crate) startup_topics: Vec<CreatableTopic>,
+    pub startup_topics: Vec<CreatableTopic>,
     /// `delete.topic.enable`
     pub delete_topic: bool,
     /// `log.retention.check.interval.ms`
@@ -117,7 +117,7 @@ pub struct NodeConfig {
     /// `chronik.journal.files.max`
     pub journal_files_max: usize,
     /// `quota.window.*` and `controller.quota.window.*`
-    pub(crate) quota_windows: QuotaWindows,
+    pub quota_windows: QuotaWindows,
     /// `chronik.journal.bypass.bytes`; `None` journals everything.
     pub journal_bypass_bytes: Option<u64>,
     /// `chronik.checkpoint.max.bytes`
@@ -137,7 +137,7 @@ pub struct NodeConfig {
     /// The values of [`Kind::Password`] that were given, by name.
     passwords: BTreeMap<String, String>,
     /// The security protocol of each client listener, by name.
-    pub(super) protocols: BTreeMap<String, SecurityProtocol>,
+    pub(crate) protocols: BTreeMap<String, SecurityProtocol>,
 }
 
 /// What the group coordinator obeys.
@@ -341,7 +341,7 @@ impl NodeConfig {
     }
 
     /// `chronik.memory.budget.bytes`, by default a quarter of the memory, but at most 256 MiB.
-    pub(crate) fn memory_budget(&self) -> usize {
+    pub fn memory_budget(&self) -> usize {
         const DEFAULT_MAX: u64 = 256 << 20;
         self.memory_budget_bytes.unwrap_or_else(|| {
             let quarter = chronik_io::memory_bytes().map_or(DEFAULT_MAX, |bytes| bytes / 4);
@@ -376,14 +376,14 @@ impl fmt::Debug for NodeConfig {
     }
 }
 
-pub(super) struct Reader<'a>(&'a BTreeMap<String, (String, Source)>);
+pub(crate) struct Reader<'a>(&'a BTreeMap<String, (String, Source)>);
 
 impl Reader<'_> {
-    pub(super) fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", |(text, _)| text)
     }
 
-    pub(super) fn invalid(&self, name: &str, problem: &str) -> InvalidSetting {
+    pub(crate) fn invalid(&self, name: &str, problem: &str) -> InvalidSetting {
         InvalidSetting {
             name: name.to_owned(),
             source: self.0.get(name).map_or(Source::Default, |(_, s)| *s),
@@ -391,17 +391,17 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
+    pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
         let text = self.text(name);
         text.parse()
             .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))
     }
 
-    pub(super) fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
+    pub(crate) fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
         self.parsed(name).map(Duration::from_millis)
     }
 
-    pub(super) fn is_given(&self, name: &str) -> bool {
+    pub(crate) fn is_given(&self, name: &str) -> bool {
         let value = self.0.get(name);
         value.is_some_and(|(_, source)| *source != Source::Default)
     }
@@ -423,14 +423,14 @@ impl Reader<'_> {
     }
 
     /// Nothing where the text is empty.
-    pub(super) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
+    pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
         match self.text(name) {
             "" => Ok(None),
             _ => self.parsed(name).map(Some),
         }
     }
 
-    pub(super) fn endpoints(&self, name: &str) -> Result<Vec<Endpoint>, InvalidSetting> {
+    pub(crate) fn endpoints(&self, name: &str) -> Result<Vec<Endpoint>, InvalidSetting> {
         parse_endpoints(self.text(name)).map_err(|e| self.invalid(name, &e.to_string()))
     }
 }

@@ -9,17 +9,17 @@ use chronik_types::NodeId;
 use super::{Endpoint, parse_endpoints};
 
 /// The setting's name.
-pub(crate) const NAME: &str = "advertised.listeners";
+pub const NAME: &str = "advertised.listeners";
 
 /// The address that was set at run time for a listener of a broker.
-pub(crate) fn dynamic(image: &MetadataImage, node: NodeId, listener: &str) -> Option<Endpoint> {
+pub fn dynamic(image: &MetadataImage, node: NodeId, listener: &str) -> Option<Endpoint> {
     let stored = image.config(&ConfigResource::Broker(node), NAME)?;
     let mut endpoints = parse_endpoints(stored).ok()?.into_iter();
     endpoints.find(|endpoint| endpoint.name == listener)
 }
 
 /// Validates a change for a broker with these listeners.
-pub(crate) fn check(op: &AlterConfigOp, listeners: &[Endpoint]) -> Result<(), String> {
+pub fn check(op: &AlterConfigOp, listeners: &[Endpoint]) -> Result<(), String> {
     let text = match op {
         AlterConfigOp::Set(Some(text)) => text,
         // The controller refuses a null value.

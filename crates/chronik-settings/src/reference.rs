@@ -11,7 +11,7 @@ use super::{Kind, SETTINGS, Setting, is_kept_by_cluster};
 
 const INTRODUCTION: &str = r#"# Configuration reference
 
-<!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo test -p chronik-server --lib settings::reference -->
+<!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo test -p chronik-settings reference -->
 
 Settings have their Kafka names; those that only Chronik has start with `chronik.`.
 
@@ -299,5 +299,5 @@ fn the_reference_page_lists_every_setting() {
     for name in brokers.chain(topics).chain(nodes) {
         assert!(page.contains(&format!("`{name}`")), "{name}");
     }
-    expect_test::expect_file!["../../../../docs/configurations.md"].assert_eq(&page);
+    expect_test::expect_file!["../../../docs/configurations.md"].assert_eq(&page);
 }

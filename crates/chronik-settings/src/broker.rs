@@ -11,19 +11,19 @@ use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
 use chronik_types::NodeId;
 
-use crate::settings::sasl::ADMIN_USER;
-use crate::settings::{NodeConfig, Setting};
+use crate::sasl::ADMIN_USER;
+use crate::{NodeConfig, Setting};
 
 /// A value's text, and where it came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Effective<'a> {
-    pub(crate) value: &'a str,
-    pub(crate) origin: Origin,
+pub struct Effective<'a> {
+    pub value: &'a str,
+    pub origin: Origin,
 }
 
 /// Kafka's sources of a configuration, with their numbers in DescribeConfigs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Origin {
+pub enum Origin {
     Topic = 1,
     Broker = 2,
     Cluster = 3,
@@ -36,36 +36,36 @@ pub(crate) enum Origin {
 
 /// The rates of a node's replication throttles, in bytes per second; `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ReplicationRates {
+pub struct ReplicationRates {
     /// `leader.replication.throttled.rate`
-    pub(crate) leader: Option<u64>,
+    pub leader: Option<u64>,
     /// `follower.replication.throttled.rate`
-    pub(crate) follower: Option<u64>,
+    pub follower: Option<u64>,
     /// `chronik.moves.bytes.per.second`; never 0.
-    pub(crate) moves: Option<u64>,
+    pub moves: Option<u64>,
 }
 
 /// What the controller's cluster operations obey.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct MoveSettings {
+pub struct MoveSettings {
     /// `chronik.moves.concurrent.max`
-    pub(crate) concurrent_max: u32,
+    pub concurrent_max: u32,
     /// `chronik.auto.rebalance`
-    pub(crate) auto_rebalance: bool,
+    pub auto_rebalance: bool,
     /// `chronik.auto.rebalance.dead.ms`
-    pub(crate) dead_after: Duration,
+    pub dead_after: Duration,
 }
 
 /// See the module's documentation.
 #[derive(Clone, Copy)]
-pub(crate) struct BrokerSettings<'a> {
-    pub(crate) image: &'a MetadataImage,
-    pub(crate) config: &'a NodeConfig,
+pub struct BrokerSettings<'a> {
+    pub image: &'a MetadataImage,
+    pub config: &'a NodeConfig,
 }
 
 impl<'a> BrokerSettings<'a> {
     /// Every value of a name that somebody set, the one that counts first.
-    pub(crate) fn given(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
+    pub fn given(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
         let own = ConfigResource::Broker(self.config.node_id);
         let dynamic = |resource| self.image.config(resource, name);
         let found = [
@@ -83,7 +83,7 @@ impl<'a> BrokerSettings<'a> {
 
     /// What counts where nobody set anything: Kafka's default, or for what is ours to choose at
     /// start the default of the node's own settings.
-    pub(crate) fn default(self, name: &str) -> Option<Effective<'a>> {
+    pub fn default(self, name: &str) -> Option<Effective<'a>> {
         let derived = match name {
             "default.replication.factor" => Some(self.automatic_replication_factor()),
             ADMIN_USER if self.config.given(name).is_none() => {
@@ -126,13 +126,13 @@ impl<'a> BrokerSettings<'a> {
     }
 
     /// The value that counts.
-    pub(crate) fn value(self, name: &str) -> Option<Effective<'a>> {
+    pub fn value(self, name: &str) -> Option<Effective<'a>> {
         self.given(name).next().or_else(|| self.default(name))
     }
 
     /// The rates of this node's replication throttles. A value that an older release stored without
     /// checking it is skipped.
-    pub(crate) fn replication_rates(self) -> ReplicationRates {
+    pub fn replication_rates(self) -> ReplicationRates {
         let rate = |name: &str| {
             let mut values = self.given(name).chain(self.default(name));
             values.find_map(|found| found.value.trim().parse::<u64>().ok())
@@ -146,7 +146,7 @@ impl<'a> BrokerSettings<'a> {
 
     /// The settings of cluster operations. A value that an older release stored without checking it
     /// is skipped.
-    pub(crate) fn moves(self) -> MoveSettings {
+    pub fn moves(self) -> MoveSettings {
         /// About ten years: longer times cannot be added to an instant.
         const DEAD_MS_MAX: u64 = 10 * 365 * 86_400_000;
         let values = |name| self.given(name).chain(self.default(name));
@@ -168,7 +168,7 @@ impl<'a> BrokerSettings<'a> {
 
     /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
     /// the nearest value that does is taken.
-    pub(crate) fn log_maintenance(self) -> MaintenanceOptions {
+    pub fn log_maintenance(self) -> MaintenanceOptions {
         let default = MaintenanceOptions::default();
         let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());
         let number = |name: &str| text(name).parse::<u64>().ok();
@@ -213,7 +213,7 @@ mod tests {
     use chronik_controller::MetadataRecord;
 
     use super::*;
-    use crate::settings::Source;
+    use crate::Source;
     use crate::testing::apply;
 
     const NAMES: [&str; 4] = [

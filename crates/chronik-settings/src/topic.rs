@@ -10,44 +10,44 @@ use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
 use chronik_types::{PartitionId, TopicName};
 
-use crate::settings::NodeConfig;
-use crate::settings::broker::{BrokerSettings, Effective, Origin};
+use crate::NodeConfig;
+use crate::broker::{BrokerSettings, Effective, Origin};
 
 /// What a topic asks of the batches written to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ProduceConfig {
-    pub(crate) min_isr: MinIsr,
+pub struct ProduceConfig {
+    pub min_isr: MinIsr,
     /// `max.message.bytes`
-    pub(crate) max_message_bytes: usize,
+    pub max_message_bytes: usize,
     /// Whether `cleanup.policy` has `compact`.
-    pub(crate) keys_required: bool,
+    pub keys_required: bool,
     /// Whether `message.timestamp.type` is `LogAppendTime`.
-    pub(crate) log_append_time: bool,
-    pub(crate) timestamps: TimestampBounds,
+    pub log_append_time: bool,
+    pub timestamps: TimestampBounds,
     /// `segment.bytes`: a batch must fit into a segment.
-    pub(crate) segment_bytes: usize,
+    pub segment_bytes: usize,
     /// `compression.type` with its level; `None` keeps what the producer chose.
-    pub(crate) compression: Option<Compression>,
+    pub compression: Option<Compression>,
 }
 
 /// How far a timestamp may be from the broker's clock, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TimestampBounds {
+pub struct TimestampBounds {
     /// `message.timestamp.before.max.ms`
-    pub(crate) before_ms: i64,
+    pub before_ms: i64,
     /// `message.timestamp.after.max.ms`
-    pub(crate) after_ms: i64,
+    pub after_ms: i64,
 }
 
 impl TimestampBounds {
-    pub(crate) fn contains(&self, timestamp: i64, now: i64) -> bool {
+    pub fn contains(&self, timestamp: i64, now: i64) -> bool {
         timestamp >= now.saturating_sub(self.before_ms)
             && timestamp <= now.saturating_add(self.after_ms)
     }
 }
 
 /// The value of a topic setting that the table has; `None` for an unknown name.
-pub(crate) fn effective<'a>(
+pub fn effective<'a>(
     image: &'a MetadataImage,
     config: &'a NodeConfig,
     topic: &TopicName,
@@ -126,11 +126,7 @@ impl Reader<'_> {
 }
 
 /// What the log of a topic's partitions obeys.
-pub(crate) fn log_config(
-    image: &MetadataImage,
-    config: &NodeConfig,
-    topic: &TopicName,
-) -> LogConfig {
+pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> LogConfig {
     let read = Reader {
         image,
         config,
@@ -177,11 +173,7 @@ fn millionths(text: &str) -> Option<u32> {
 }
 
 /// Whether only compaction may take records from a topic.
-pub(crate) fn is_compacted_only(
-    image: &MetadataImage,
-    config: &NodeConfig,
-    topic: &TopicName,
-) -> bool {
+pub fn is_compacted_only(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> bool {
     let read = Reader {
         image,
         config,
@@ -191,7 +183,7 @@ pub(crate) fn is_compacted_only(
 }
 
 /// What a topic asks of the batches written to one of its partitions.
-pub(crate) fn produce_rules(
+pub fn produce_rules(
     image: &MetadataImage,
     config: &NodeConfig,
     topic: &TopicImage,

@@ -33,7 +33,7 @@ pub struct SessionTiming {
 }
 
 impl SessionTiming {
-    pub(super) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
+    pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
         let interval = read.millis("broker.heartbeat.interval.ms")?;
         let timeout = read.millis(TIMEOUT)?;
         if read.is_given(TIMEOUT) {
@@ -53,7 +53,7 @@ impl SessionTiming {
     }
 
     /// For a session timeout that the operator has set.
-    pub(crate) fn fixed(timeout: Duration, heartbeat_interval: Duration) -> Self {
+    pub fn fixed(timeout: Duration, heartbeat_interval: Duration) -> Self {
         Self {
             heartbeat_interval: heartbeat_interval.min(timeout / 3),
             timeout,
@@ -63,7 +63,7 @@ impl SessionTiming {
     }
 
     /// For a node without an internal listener: no broker can take over, so it wakes up less often.
-    pub(crate) fn without_peers(self) -> Self {
+    pub fn without_peers(self) -> Self {
         Self {
             heartbeat_interval: self.legacy_timeout / 4,
             timeout: self.legacy_timeout,
@@ -74,7 +74,7 @@ impl SessionTiming {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::{NodeConfig, Source};
+    use crate::{NodeConfig, Source};
 
     /// Heartbeat interval, timeout, legacy timeout and longest stall, in milliseconds.
     fn timing(given: &[(&str, &str)]) -> [u128; 4] {

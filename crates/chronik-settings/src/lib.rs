@@ -5,25 +5,28 @@
 //! Absent: reading the environment or files (the binary does), topic settings (the controller's
 //! `topic_config` has those).
 
-pub(crate) mod advertised;
-pub(crate) mod authorization;
-pub(crate) mod broker;
+pub mod advertised;
+pub mod authorization;
+pub mod broker;
 mod cluster;
 mod endpoint;
-pub(crate) mod features;
-pub(crate) mod internal_topics;
+pub mod features;
+pub mod internal_topics;
 mod listeners;
+pub mod loggers;
 mod names;
 mod node_config;
-pub(crate) mod quotas;
+pub mod quotas;
 #[cfg(test)]
 mod reference;
-pub(crate) mod sasl;
+pub mod sasl;
 mod session_timing;
 mod spelling;
-pub(crate) mod startup_topics;
+pub mod startup_topics;
+#[cfg(test)]
+mod testing;
 mod tls;
-pub(crate) mod topic;
+pub mod topic;
 mod transactions;
 
 use std::fmt;
@@ -32,7 +35,7 @@ use std::sync::LazyLock;
 use chronik_controller::broker_config::{broker_config, broker_effect};
 use chronik_controller::topic_config::Effect;
 
-pub(crate) use cluster::ANY_NODE;
+pub use cluster::ANY_NODE;
 pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use listeners::parse_protocol_map;
@@ -89,7 +92,7 @@ impl Kind {
         matches!(self, Self::Secret | Self::Password)
     }
 
-    pub(crate) fn check(self, text: &str) -> Result<(), String> {
+    pub fn check(self, text: &str) -> Result<(), String> {
         match self {
             Self::Text | Self::Path => Ok(()),
             Self::Bool if matches!(text, "true" | "false") => Ok(()),

@@ -10,7 +10,7 @@ use chronik_types::TopicName;
 
 use super::{Kind, Setting, flag, without_unit};
 
-pub(super) const SETTING: Setting = flag(
+pub(crate) const SETTING: Setting = flag(
     "chronik.create.topics",
     "create-topic",
     "NAME[:PARTITIONS[:REPLICAS]]",
@@ -20,7 +20,7 @@ pub(super) const SETTING: Setting = flag(
 );
 
 /// Parses and validates the list.
-pub(super) fn parse(text: &str) -> Result<Vec<CreatableTopic>, String> {
+pub(crate) fn parse(text: &str) -> Result<Vec<CreatableTopic>, String> {
     let mut topics: Vec<CreatableTopic> = Vec::new();
     let items = text.split(',').map(str::trim);
     for item in items.filter(|item| !item.is_empty()) {

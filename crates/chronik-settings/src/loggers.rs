@@ -1,4 +1,19 @@
-//! Former logger names. A logger is a module path, so a module that logs and moves gets a row here.
+//! The logger names that `chronik.log.level` accepts, and their former names.
+//!
+//! A logger is a module path, so a module that logs and moves gets a row in `MOVED`.
+
+/// The logger whose level applies where no more specific one is set.
+pub const ROOT_LOGGER: &str = "root";
+
+/// Crates that log; a module below one of them may be named too.
+pub const LOGGERS: &[&str] = &[
+    "chronik",
+    "chronik_io",
+    "chronik_log",
+    "chronik_raft",
+    "chronik_server",
+    "openraft",
+];
 
 const CRATE: &str = "chronik_server::";
 

@@ -5,12 +5,12 @@
 //! there can be is the controller's to say: it knows of nodes that have not registered yet.
 
 use chronik_controller::CreatableTopic;
-pub(crate) use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+pub use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
-use crate::settings::NodeConfig;
+use crate::NodeConfig;
 
 /// What a topic of this name is created with.
-pub(crate) fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
+pub fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
     let topic = CreatableTopic {
         name: name.to_owned(),
         partitions: -1,

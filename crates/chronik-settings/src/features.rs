@@ -6,14 +6,14 @@ use chronik_controller::{MetadataImage, SupportedFeature};
 use chronik_types::{ChronikVersion, TransactionVersion};
 
 /// A feature with the levels supported.
-pub(crate) struct Feature {
-    pub(crate) name: &'static str,
-    pub(crate) min: i16,
-    pub(crate) max: i16,
+pub struct Feature {
+    pub name: &'static str,
+    pub min: i16,
+    pub max: i16,
 }
 
 /// `metadata.version` of Kafka 4.3-IV0, from 3.3-IV3; the others come with what they stand for.
-pub(crate) const SUPPORTED: &[Feature] = &[
+pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: ChronikVersion::NAME,
         min: ChronikVersion::Initial as i16,
@@ -32,7 +32,7 @@ pub(crate) const SUPPORTED: &[Feature] = &[
 ];
 
 /// The same, as a broker tells it.
-pub(crate) fn supported() -> Vec<SupportedFeature> {
+pub fn supported() -> Vec<SupportedFeature> {
     let feature = |feature: &Feature| SupportedFeature {
         name: feature.name.to_owned(),
         min: feature.min,
@@ -43,7 +43,7 @@ pub(crate) fn supported() -> Vec<SupportedFeature> {
 
 /// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature
 /// that this level allows.
-pub(crate) fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
+pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
     let level = |feature: &Feature| match feature.name {
         ChronikVersion::NAME => Some((feature.name.to_owned(), chronik as i16)),
         TransactionVersion::NAME if chronik < ChronikVersion::Transactions => None,
@@ -53,7 +53,7 @@ pub(crate) fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
 }
 
 /// Whether this node works at the levels of a cluster, which registers no other.
-pub(crate) fn suffice(image: &MetadataImage) -> bool {
+pub fn suffice(image: &MetadataImage) -> bool {
     image.features().iter().all(|(name, level)| {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);
         feature.is_some_and(|feature| (feature.min..=feature.max).contains(level))

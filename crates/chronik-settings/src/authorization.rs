@@ -7,21 +7,21 @@ use super::{InvalidSetting, Kind, Setting, plain};
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-pub(super) const CLASS_NAME: Setting = plain(
+pub(crate) const CLASS_NAME: Setting = plain(
     "authorizer.class.name",
     "",
     Kind::Text,
     "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs; use the same value on every node. Unset, every client has full access.",
 );
 
-pub(crate) const SUPER_USERS: Setting = plain(
+pub const SUPER_USERS: Setting = plain(
     "super.users",
     "",
     Kind::Text,
     "Principals that may do everything whatever the ACLs say, separated by semicolons, such as User:admin;User:backup.",
 );
 
-pub(super) const ALLOW_EVERYONE: Setting = plain(
+pub(crate) const ALLOW_EVERYONE: Setting = plain(
     "allow.everyone.if.no.acl.found",
     "false",
     Kind::Bool,
@@ -29,7 +29,7 @@ pub(super) const ALLOW_EVERYONE: Setting = plain(
 );
 
 /// `None` if authorization is off.
-pub(super) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, InvalidSetting> {
+pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, InvalidSetting> {
     let super_users = AuthorizerConfig::parse_super_users(read.text(SUPER_USERS.name));
     let super_users = super_users.map_err(|entry| {
         let problem = format!("{entry:?} is not a principal; write User:NAME;User:OTHER");
@@ -53,7 +53,7 @@ pub(super) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{NodeConfig, Source};
+    use crate::{NodeConfig, Source};
 
     fn resolve(class: &str, super_users: &str) -> Result<Option<AuthorizerConfig>, String> {
         let given = [(CLASS_NAME, class), (SUPER_USERS, super_users)];

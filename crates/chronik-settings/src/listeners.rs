@@ -62,7 +62,7 @@ impl Setting {
 }
 
 /// The one spelling of a prefixed name.
-pub(super) fn prefixed(scope: &str, name: &str) -> String {
+pub(crate) fn prefixed(scope: &str, name: &str) -> String {
     format!("{PREFIX}{}.{name}", Setting::scope(scope))
 }
 
@@ -136,7 +136,7 @@ impl NodeConfig {
 
 impl Reader<'_> {
     /// The security protocol of each client listener.
-    pub(super) fn protocols(
+    pub(crate) fn protocols(
         &self,
         listeners: &[Endpoint],
     ) -> Result<BTreeMap<String, SecurityProtocol>, InvalidSetting> {
@@ -215,7 +215,7 @@ pub fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtoco
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Source;
+    use crate::Source;
 
     fn resolve(given: &[(&str, &str)]) -> Result<NodeConfig, String> {
         let given = given.iter();

@@ -21,7 +21,7 @@ const LIMIT: Kind = Kind::Int(0, i32::MAX as i64);
 const SAMPLES: Kind = Kind::Int(1, 1000);
 const SECONDS: Kind = Kind::Int(1, 3600);
 
-pub(super) const SETTINGS: &[Setting] = &[
+pub(crate) const SETTINGS: &[Setting] = &[
     plain(
         CONNECTIONS,
         UNLIMITED,
@@ -74,31 +74,31 @@ pub(super) const SETTINGS: &[Setting] = &[
 
 /// The periods over which quotas are measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct QuotaWindows {
+pub struct QuotaWindows {
     /// `quota.window.*`
-    pub(crate) rates: Window,
+    pub rates: Window,
     /// `controller.quota.window.*`
-    pub(crate) mutations: Window,
+    pub mutations: Window,
 }
 
 /// A number of samples of equal length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Window {
+pub struct Window {
     /// At least 1.
-    pub(crate) samples: u32,
+    pub samples: u32,
     /// At least a second.
-    pub(crate) sample: Duration,
+    pub sample: Duration,
 }
 
 impl Window {
-    pub(crate) fn length(self) -> Duration {
+    pub fn length(self) -> Duration {
         self.sample * self.samples
     }
 }
 
 impl Reader<'_> {
     /// Also checks the limits per address.
-    pub(super) fn quota_windows(&self) -> Result<QuotaWindows, InvalidSetting> {
+    pub(crate) fn quota_windows(&self) -> Result<QuotaWindows, InvalidSetting> {
         check_per_ip_limits(self.text(PER_IP), self.text(OVERRIDES))
             .map_err(|(name, why)| self.invalid(name, &why))?;
         let window = |prefix: &str| -> Result<Window, InvalidSetting> {
@@ -116,24 +116,24 @@ impl Reader<'_> {
 
 /// The limits that a new connection on one listener must meet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ConnectionLimits {
+pub struct ConnectionLimits {
     /// For all client listeners together.
-    pub(crate) node: SharedLimits,
-    pub(crate) listener: SharedLimits,
+    pub node: SharedLimits,
+    pub listener: SharedLimits,
     per_ip: Option<u32>,
     overrides: BTreeMap<IpAddr, u32>,
 }
 
 /// Limits that clients of all addresses share; `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SharedLimits {
-    pub(crate) connections: Option<u32>,
-    pub(crate) per_second: Option<u32>,
+pub struct SharedLimits {
+    pub connections: Option<u32>,
+    pub per_second: Option<u32>,
 }
 
 impl ConnectionLimits {
     /// The most connections from this address.
-    pub(crate) fn of_address(&self, address: IpAddr) -> Option<u32> {
+    pub fn of_address(&self, address: IpAddr) -> Option<u32> {
         self.overrides.get(&address).copied().or(self.per_ip)
     }
 }
@@ -141,7 +141,7 @@ impl ConnectionLimits {
 impl BrokerSettings<'_> {
     /// The connection limits of a listener. A value that an older release stored without checking it
     /// is skipped.
-    pub(crate) fn connection_limits(self, listener: &str) -> ConnectionLimits {
+    pub fn connection_limits(self, listener: &str) -> ConnectionLimits {
         let of_node = |name| first_limit(self.given(name).map(|found| found.value));
         let of_listener = |name: &str| {
             let own = ConfigResource::Broker(self.config.node_id);
@@ -183,8 +183,8 @@ mod tests {
     use chronik_controller::{MetadataImage, MetadataRecord};
 
     use super::*;
-    use crate::settings::{NodeConfig, Source};
     use crate::testing::apply;
+    use crate::{NodeConfig, Source};
 
     fn resolve(given: &[(&str, &str)]) -> Result<NodeConfig, Vec<InvalidSetting>> {
         let given = given.iter();

@@ -10,7 +10,7 @@ use super::{InvalidSetting, Kind, MIB, Setting, plain};
 const INT_MAX: i64 = i32::MAX as i64;
 const POSITIVE: Kind = Kind::Int(1, INT_MAX);
 
-pub(super) const SETTINGS: &[Setting] = &[
+pub(crate) const SETTINGS: &[Setting] = &[
     plain(
         "transaction.max.timeout.ms",
         "900000",
@@ -85,7 +85,7 @@ pub struct TransactionConfig {
 }
 
 impl TransactionConfig {
-    pub(super) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
+    pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
         Ok(Self {
             timeout_max: read.millis("transaction.max.timeout.ms")?,
             abort_retry_interval: read

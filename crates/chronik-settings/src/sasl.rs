@@ -15,13 +15,13 @@ use chronik_controller::{ScramMechanism, SecretBytes};
 use chronik_tls::TlsSettings;
 use chronik_types::Principal;
 
-pub(super) use self::table::SETTINGS;
+pub(crate) use self::table::SETTINGS;
 use super::listeners::prefixed;
 use super::{InvalidSetting, NodeConfig, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
-pub(super) const ADMIN_USER: &str = "chronik.admin.user";
+pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
 /// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
@@ -33,7 +33,7 @@ const HANDLERS: [&str; 4] = [
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mechanism {
+pub enum Mechanism {
     Plain,
     Scram(ScramMechanism),
     OAuthBearer,
@@ -47,7 +47,7 @@ impl Mechanism {
         Self::OAuthBearer,
     ];
 
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(mechanism) => mechanism.name(),
@@ -67,65 +67,65 @@ impl Mechanism {
 
 /// See the module's documentation.
 #[derive(Clone, Default)]
-pub(crate) struct SaslConfig {
+pub struct SaslConfig {
     /// The listeners with SASL, by name.
-    pub(crate) listeners: BTreeMap<String, SaslListener>,
+    pub listeners: BTreeMap<String, SaslListener>,
     /// Whether SASL is configured although no listener uses it.
-    pub(crate) is_unused: bool,
-    pub(crate) login_timeout: Duration,
+    pub is_unused: bool,
+    pub login_timeout: Duration,
     /// The first admin, which is a super user.
-    pub(crate) admin_user: Option<String>,
-    pub(crate) admin_password: Option<SecretBytes>,
-    pub(crate) admin_password_file: Option<PathBuf>,
+    pub admin_user: Option<String>,
+    pub admin_password: Option<SecretBytes>,
+    pub admin_password_file: Option<PathBuf>,
     /// `None` if delegation tokens are disabled.
-    pub(crate) tokens: Option<TokenConfig>,
+    pub tokens: Option<TokenConfig>,
     /// Whether a listener uses SASL or requires client certificates.
-    pub(crate) is_http_login_required: bool,
-    pub(crate) is_metrics_open: bool,
+    pub is_http_login_required: bool,
+    pub is_metrics_open: bool,
     /// `connection.failed.authentication.delay.ms` without a prefix.
-    pub(crate) http_failure_delay: Duration,
+    pub http_failure_delay: Duration,
 }
 
 /// The settings of one listener.
 #[derive(Clone)]
-pub(crate) struct SaslListener {
+pub struct SaslListener {
     /// The enabled mechanisms, each with its `connections.max.reauth.ms`.
-    pub(crate) mechanisms: Vec<(Mechanism, Option<Duration>)>,
+    pub mechanisms: Vec<(Mechanism, Option<Duration>)>,
     /// The passwords of PLAIN's `sasl.jaas.config`.
-    pub(crate) plain_users: BTreeMap<String, SecretBytes>,
+    pub plain_users: BTreeMap<String, SecretBytes>,
     /// Present exactly if OAUTHBEARER is enabled.
-    pub(crate) oauth: Option<OAuthConfig>,
-    pub(crate) frame_bytes_max: usize,
-    pub(crate) failure_delay: Duration,
+    pub oauth: Option<OAuthConfig>,
+    pub frame_bytes_max: usize,
+    pub failure_delay: Duration,
 }
 
 /// `sasl.oauthbearer.*`
 #[derive(Clone, Default)]
-pub(crate) struct OAuthConfig {
-    pub(crate) jwks_url: String,
+pub struct OAuthConfig {
+    pub jwks_url: String,
     /// From the `ssl.*` options of the login module, as in Kafka.
-    pub(crate) tls: TlsSettings,
-    pub(crate) issuer: String,
-    pub(crate) audiences: Vec<String>,
-    pub(crate) subject_claim: String,
-    pub(crate) clock_skew_ms: i64,
-    pub(crate) refresh: Duration,
-    pub(crate) backoff: Duration,
-    pub(crate) backoff_max: Duration,
+    pub tls: TlsSettings,
+    pub issuer: String,
+    pub audiences: Vec<String>,
+    pub subject_claim: String,
+    pub clock_skew_ms: i64,
+    pub refresh: Duration,
+    pub backoff: Duration,
+    pub backoff_max: Duration,
 }
 
 /// `delegation.token.*`
 #[derive(Clone)]
-pub(crate) struct TokenConfig {
-    pub(crate) secret: SecretBytes,
-    pub(crate) lifetime_ms_max: i64,
-    pub(crate) renewal_ms_max: i64,
-    pub(crate) expiry_check: Duration,
+pub struct TokenConfig {
+    pub secret: SecretBytes,
+    pub lifetime_ms_max: i64,
+    pub renewal_ms_max: i64,
+    pub expiry_check: Duration,
 }
 
 impl NodeConfig {
     /// Reads the SASL settings, which depend on the listeners, and makes the first admin a super user.
-    pub(super) fn with_sasl(mut self) -> Result<Self, InvalidSetting> {
+    pub(crate) fn with_sasl(mut self) -> Result<Self, InvalidSetting> {
         self.sasl = SaslConfig::read(&self)?;
         if let Some(admin) = &self.sasl.admin_user
             && self.given(ADMIN_USER).is_none_or(str::is_empty)

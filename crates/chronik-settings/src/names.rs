@@ -59,7 +59,7 @@ fn unknown_to_brokers(name: &str) -> Option<String> {
 }
 
 /// What to do about a name that a node's own settings do not have.
-pub(super) fn unknown_to_nodes(name: &str) -> String {
+pub(crate) fn unknown_to_nodes(name: &str) -> String {
     if is_kept_by_cluster(name) {
         return format!(
             "this is a dynamic cluster-wide setting: use `chronik config set --cluster {name}=VALUE`"

@@ -25,7 +25,7 @@ const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
 const SECRET_BYTES_MIN: usize = 16;
 
 /// Stands for the id of a node that is known only by its address.
-pub(crate) const ANY_NODE: NodeId = NodeId::new(-1);
+pub const ANY_NODE: NodeId = NodeId::new(-1);
 
 /// A listed voter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -64,20 +64,20 @@ struct Place {
 
 /// What the settings say of the cluster.
 #[derive(Debug)]
-pub(super) struct ClusterSettings {
-    pub(super) voters: Vec<Voter>,
-    pub(super) join: Vec<String>,
-    pub(super) internal: Endpoint,
-    pub(super) secret_file: Option<PathBuf>,
+pub(crate) struct ClusterSettings {
+    pub(crate) voters: Vec<Voter>,
+    pub(crate) join: Vec<String>,
+    pub(crate) internal: Endpoint,
+    pub(crate) secret_file: Option<PathBuf>,
 }
 
 /// Whether a list of voters can be read, and if not, why.
-pub(super) fn check_voters(text: &str) -> Result<(), String> {
+pub(crate) fn check_voters(text: &str) -> Result<(), String> {
     parse_voters(text).map(drop)
 }
 
 /// Whether a text can be a cluster's secret; the answer never repeats it.
-pub(super) fn check_secret(text: &[u8]) -> Result<(), String> {
+pub(crate) fn check_secret(text: &[u8]) -> Result<(), String> {
     match text.len() {
         0 | SECRET_BYTES_MIN.. => Ok(()),
         length => Err(format!(
@@ -137,7 +137,7 @@ fn parse_voter(text: &str) -> Result<Listed, String> {
 impl Reader<'_> {
     /// Reads and judges them. What clients are told where nothing else was said comes to
     /// `advertised`: the host under which the other nodes know this one.
-    pub(super) fn cluster(
+    pub(crate) fn cluster(
         &self,
         node_id: NodeId,
         has_secret: bool,
