@@ -1,171 +1,24 @@
-//! The command line: one file per command, settings from the one table.
+//! Connects the command line to the node, which `chronik-cli` does not link.
 
-mod acl;
-mod bench;
-mod cluster;
-mod completions;
-mod config;
-mod confirm;
-mod connection;
-mod consume;
-mod format;
-mod given;
-mod group;
-mod health;
-mod load_test;
-mod log;
-mod man;
-mod output;
-mod partitions;
-mod produce;
-mod profile;
-mod quota;
-mod record_json;
-#[cfg(test)]
-mod reference;
 mod start;
-mod time;
-mod tls;
-mod topic;
-mod txn;
-mod user;
-mod verify;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use chronik_io::ExitCode as Code;
-use clap::{ArgMatches, Command};
+use chronik_cli::Server;
 
-/// What a command ended with.
-pub(crate) type Outcome = Result<(), Failure>;
-
-/// Why a command failed: one clear line with what to do, and the exit code.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    code: Code,
-    message: String,
-}
-
-impl Failure {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-        }
-    }
-}
-
-const ABOUT: &str =
-    "An event streaming server compatible with Apache Kafka: one binary, durable by default.";
-
-const EXIT_CODES: &str = "\
-Exit codes:
-  0  success, or clean shutdown
-  1  any other failure
-  2  invalid command line or configuration
-  3  the data directory is locked, read-only or corrupt, belongs to another
-     node or cluster, or has a newer format
-  4  a listener address is in use or cannot be bound
-  5  a write or fsync of the journal, a partition log or the metadata log failed
-  6  internal error
-  7  another process is registered with this node.id, or the node was removed
-     from the cluster";
-
-fn version() -> &'static str {
-    const_format_version()
-}
-
-const fn const_format_version() -> &'static str {
-    concat!(
+const SERVER: Server = Server {
+    version: concat!(
         env!("CARGO_PKG_VERSION"),
         " (commit ",
         env!("BUILD_COMMIT"),
         ", Kafka protocol 4.3, disk format 1)"
-    )
-}
+    ),
+    run: start::run,
+    check_tls: chronik_server::check_tls,
+};
 
-/// The whole command line, also for completions.
-pub(crate) fn command() -> Command {
-    let command = Command::new("chronik")
-        .about(ABOUT)
-        .version(version())
-        .after_help(EXIT_CODES)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(start::command())
-        .subcommand(health::command())
-        .subcommand(topic::command())
-        .subcommand(produce::command())
-        .subcommand(consume::command())
-        .subcommand(group::command())
-        .subcommand(txn::command())
-        .subcommand(cluster::command())
-        .subcommand(user::command())
-        .subcommand(acl::command())
-        .subcommand(quota::command())
-        .subcommand(profile::command())
-        .subcommand(log::command())
-        .subcommand(config::command())
-        .subcommand(tls::command())
-        .subcommand(bench::command())
-        .subcommand(verify::command())
-        .subcommand(completions::command())
-        .subcommand(man::command());
-    connection::with_options(command)
-}
-
-/// Parses and runs; every error is one line on standard error.
+/// Runs the command that the arguments name.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
-    let matches = match command().try_get_matches_from(args) {
-        Ok(matches) => matches,
-        Err(error) => {
-            let code = if error.use_stderr() {
-                Code::Usage
-            } else {
-                Code::Success
-            };
-            // A closed pipe is no reason to fail.
-            let _ = error.print();
-            return exit(code);
-        }
-    };
-    match dispatch(&matches) {
-        Ok(()) => exit(Code::Success),
-        // The reader of standard output has gone.
-        Err(failure) if failure.code == Code::Success => exit(Code::Success),
-        Err(failure) => {
-            output::note(&format!("chronik: {}", failure.message));
-            exit(failure.code)
-        }
-    }
-}
-
-fn exit(code: Code) -> ExitCode {
-    ExitCode::from(code as u8)
-}
-
-fn dispatch(matches: &ArgMatches) -> Outcome {
-    match matches.subcommand() {
-        Some(("start", args)) => start::run(args),
-        Some(("health", args)) => health::run(args),
-        Some(("topic", args)) => topic::run(args),
-        Some(("produce", args)) => produce::run(args),
-        Some(("consume", args)) => consume::run(args),
-        Some(("group", args)) => group::run(args),
-        Some(("txn", args)) => txn::run(args),
-        Some(("cluster", args)) => cluster::run_command(args),
-        Some(("user", args)) => user::run(args),
-        Some(("acl", args)) => acl::run(args),
-        Some(("quota", args)) => quota::run(args),
-        Some(("profile", args)) => profile::run(args),
-        Some(("log", args)) => log::run(args),
-        Some(("config", args)) => config::run(args),
-        Some(("tls", args)) => tls::run(args),
-        Some(("bench", args)) => bench::run(args),
-        Some(("verify", args)) => verify::run(args),
-        Some(("completions", args)) => completions::run(args),
-        Some(("man", args)) => man::run(args),
-        _ => unreachable!("clap requires one of the subcommands"),
-    }
+    chronik_cli::run(args, &SERVER)
 }

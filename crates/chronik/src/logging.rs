@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 
+use chronik_cli::log_filter::{OPENRAFT, directives};
+use chronik_cli::rfc3339;
 use chronik_io::sync::Mutex;
 use chronik_server::{LogLevel, LogLevels};
 use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER, with_logger_aliases};
-use chrono::{DateTime, Datelike, TimeDelta};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -19,8 +20,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::rate_limit::RateLimit;
-
-const OPENRAFT: &str = "openraft";
 
 /// Starts logging. `level` is a level or a filter; `format` is `text` or `json`.
 pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
@@ -51,62 +50,6 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
         names_openraft: level.contains(OPENRAFT),
         changed: Mutex::default(),
         reload,
-    })
-}
-
-/// The filter that a value of `chronik.log.level` means. It always has a level for the root logger.
-pub(crate) fn directives(level: &str) -> Result<String, String> {
-    let invalid = |why: String| {
-        format!("chronik.log.level: {level:?} is not a valid log level or filter: {why}")
-    };
-    let parts = level.split(',').map(str::trim);
-    let parts = parts.filter(|part| !part.is_empty()).map(directive);
-    let mut parts = parts.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
-    let root = parts.iter().rev().find_map(|part| level_name(part));
-    if root.is_none() {
-        let root = if parts.is_empty() { "info" } else { "error" };
-        parts.insert(0, root.to_owned());
-    }
-    // openraft logs every tick, so a filter has to name it to get more than its errors.
-    if root != Some("off") && !parts.iter().any(|part| part.starts_with(OPENRAFT)) {
-        parts.push(format!("{OPENRAFT}=error"));
-    }
-    let text = parts.join(",");
-    EnvFilter::try_new(with_logger_aliases(&text)).map_err(|error| invalid(error.to_string()))?;
-    Ok(text)
-}
-
-/// One part of a filter. `EnvFilter` takes any unknown word for a logger's name, and then logs nothing.
-fn directive(text: &str) -> Result<String, String> {
-    const LEVELS: &str = "the levels are error, warn, info, debug, trace and off";
-    if text.contains('[') {
-        return Ok(text.to_owned());
-    }
-    let Some((logger, level)) = text.split_once('=') else {
-        let is_logger = LOGGERS.iter().any(|logger| text.starts_with(logger));
-        let known = level_name(text).or_else(|| is_logger.then_some(text));
-        return known.map(str::to_owned).ok_or_else(|| LEVELS.to_owned());
-    };
-    let level = match level.trim() {
-        "" => "trace",
-        level => level_name(level).ok_or(LEVELS)?,
-    };
-    Ok(match logger.trim() {
-        ROOT_LOGGER => level.to_owned(),
-        logger => format!("{logger}={level}"),
-    })
-}
-
-/// The level that a word means, including the names of log4j, syslog and Python.
-fn level_name(word: &str) -> Option<&'static str> {
-    Some(match word.to_ascii_lowercase().as_str() {
-        "off" | "0" => "off",
-        "error" | "err" | "fatal" | "critical" | "1" => "error",
-        "warn" | "warning" | "2" => "warn",
-        "info" | "3" => "info",
-        "debug" | "4" => "debug",
-        "trace" | "all" | "5" => "trace",
-        _ => return None,
     })
 }
 
@@ -227,17 +170,6 @@ impl FormatTime for UtcMillis {
     }
 }
 
-/// Milliseconds since 1970 as `2026-11-21T16:04:05.678Z`.
-pub(crate) fn rfc3339(millis: i64) -> String {
-    // A record can carry any timestamp, and chrono ends at the year 262,142. The calendar repeats
-    // every 400 years, so whole cycles only change the year.
-    const CYCLE: i64 = TimeDelta::days(146_097).num_milliseconds();
-    let time = DateTime::from_timestamp_millis(millis.rem_euclid(CYCLE))
-        .expect("the 400 years after 1970 are within chrono's range");
-    let year = i64::from(time.year()) + 400 * millis.div_euclid(CYCLE);
-    format!("{year:04}-{}", time.format("%m-%dT%H:%M:%S%.3fZ"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -257,50 +189,6 @@ mod tests {
         let text = with_changes("info", &changed);
         assert_eq!(text, "info,chronik_server=debug,error");
         assert!(EnvFilter::try_new(text).is_ok());
-    }
-
-    #[test]
-    fn known_moments_are_written_right() {
-        assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
-        assert_eq!(rfc3339(951_782_400_000), "2000-02-29T00:00:00.000Z");
-        assert_eq!(rfc3339(1_795_276_845_678), "2026-11-21T16:00:45.678Z");
-        assert_eq!(rfc3339(-1), "1969-12-31T23:59:59.999Z");
-        assert_eq!(rfc3339(253_402_300_800_000), "10000-01-01T00:00:00.000Z");
-        assert_eq!(rfc3339(i64::MAX), "292278994-08-17T07:12:55.807Z");
-        assert_eq!(rfc3339(i64::MIN), "-292275055-05-16T16:47:04.192Z");
-    }
-
-    #[test]
-    fn no_spelling_of_a_level_turns_the_log_off() {
-        for (level, expected) in [
-            ("warning", "warn,openraft=error"),
-            (" FATAL ", "error,openraft=error"),
-            ("", "info,openraft=error"),
-            ("off", "off"),
-            ("root=DEBUG", "debug,openraft=error"),
-            (
-                "info, chronik_log = Warning",
-                "info,chronik_log=warn,openraft=error",
-            ),
-            (
-                "chronik_log=debug",
-                "error,chronik_log=debug,openraft=error",
-            ),
-            ("chronik_log", "error,chronik_log,openraft=error"),
-            ("info,openraft=debug", "info,openraft=debug"),
-        ] {
-            assert_eq!(directives(level).as_deref(), Ok(expected), "{level}");
-        }
-        for level in [
-            "verbose",
-            "inof",
-            "info,loud",
-            "chronik_log=loud",
-            "info debug",
-        ] {
-            let error = directives(level).unwrap_err();
-            assert!(error.contains("the levels are"), "{error}");
-        }
     }
 
     #[test]

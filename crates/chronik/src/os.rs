@@ -1,4 +1,4 @@
-//! What the service manager, the kernel and the allocator are told: readiness, watchdog, limits.
+//! The node's process: readiness and watchdog notifications for the service manager, and its limits.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -47,24 +47,9 @@ impl Watchdog {
     }
 }
 
-/// Raises the soft limit of open files to the hard one: the default of 1,024 is a browser's.
+/// Raises the soft limit of open files to the hard one, and logs a failure.
 pub(crate) fn raise_open_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
-        let raised = Rlimit {
-            current: limit.maximum,
-            maximum: limit.maximum,
-        };
-        if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(event = "open_files_limited", %error, "cannot raise the open file limit (RLIMIT_NOFILE)");
-        }
+    if let Err(error) = chronik_cli::os::raise_open_files() {
+        tracing::warn!(event = "open_files_limited", %error, "cannot raise the open file limit (RLIMIT_NOFILE)");
     }
-}
-
-/// Has glibc keep up to 8 MiB of free memory in a heap. At first it hands back all above 128 KiB, and the
-/// requests of the next journal window fault it in again. Its limits follow the largest block that
-/// was freed (mallopt(3)); setting them would keep them from following larger ones.
-pub(crate) fn keep_free_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }

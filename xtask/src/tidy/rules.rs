@@ -269,6 +269,7 @@ impl Check<'_> {
         let exempt = [
             "chronik-io",
             "chronik",
+            "chronik-cli",
             "chronik-accept",
             "chronik-bench",
             "chronik-testkit",
@@ -325,7 +326,8 @@ impl Check<'_> {
     }
 
     fn reads_no_environment(&mut self) {
-        if self.file.crate_name() == Some("chronik") || self.file.is_test() {
+        let is_command_line = matches!(self.file.crate_name(), Some("chronik" | "chronik-cli"));
+        if is_command_line || self.file.is_test() {
             return;
         }
         let code = product_code(&self.file.text);

@@ -1,0 +1,192 @@
+//! `chronik acl add|remove|list`: access control lists, through Kafka's APIs.
+
+mod check;
+mod selection;
+
+use chronik_client::{AclBinding, Client};
+use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, ResourceType};
+use chronik_types::Principal;
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::cluster::{self, explain};
+use super::load_test::{failure, flag};
+use super::output::{self, table};
+use super::{Failure, Outcome};
+use selection::Selection;
+
+const EXAMPLES: &str = "\
+Examples:
+  chronik acl add --principal User:alice --producer --topic orders
+  chronik acl add --principal User:bob --consumer --topic orders --group billing
+  chronik acl add --principal User:bob --deny --operation all --topic secret- --prefixed";
+
+pub(crate) fn command() -> Command {
+    let commands = [
+        selection::with_options(Command::new("add"))
+            .about("Allow or deny operations on resources")
+            .after_help(EXAMPLES)
+            .args(selection::rule_options())
+            .mut_arg("principal", |principal| principal.required(true))
+            .mut_group("resource", |group| group.required(true))
+            .mut_group("operations", |group| group.required(true)),
+        selection::with_options(Command::new("remove"))
+            .about("Remove the ACLs that match all given options")
+            .after_help("Without --deny it removes only ACLs that allow. Without --prefixed, a resource selects only literal ACLs.")
+            .args(selection::rule_options())
+            .arg(flag("dry-run", "Show the ACLs without removing them"))
+            .arg(flag("if-exists", "Succeed if no ACL matches")),
+        selection::with_options(Command::new("list"))
+            .about("List all ACLs, or those that apply to a principal or resource")
+            .after_help("A principal also selects the ACLs of User:*, and a resource those with a wildcard or a prefix of its name."),
+        check::command(),
+    ];
+    Command::new("acl")
+        .about("Add, remove, list and check access control lists")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands(commands.map(cluster::with_json_and_bootstrap))
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let (name, args) = args.subcommand().expect("clap requires a subcommand");
+    let selection = Selection::of(args)?;
+    match name {
+        "add" => cluster::run(add(args, &selection)),
+        "remove" => cluster::run(remove(args, &selection)),
+        "list" => cluster::run(list(args, &selection)),
+        "check" => cluster::run(check::run(args, &selection)),
+        _ => unreachable!("clap accepts only these subcommands"),
+    }
+}
+
+/// Reads `TYPE:NAME`; a name without a colon is a user's.
+pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
+    let principal = Principal::parse(text).unwrap_or_else(|| Principal::user(text));
+    match (principal.principal_type(), principal.name()) {
+        ("", _) | (_, "") => Err("expected User:NAME".to_owned()),
+        // The ACL would be stored, and match no client.
+        (kind, name) if kind != "User" && kind.eq_ignore_ascii_case("User") => {
+            Err(format!("the type is case-sensitive: write User:{name}"))
+        }
+        _ => Ok(principal),
+    }
+}
+
+async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
+    let acls = selection.acls();
+    let client = cluster::connect(args).await?;
+    let bindings: Vec<_> = acls.iter().map(to_binding).collect();
+    client.create_acls(&bindings).await.map_err(explain)?;
+    print(args, Some("added"), &acls)
+}
+
+async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
+    selection.check_is_narrow()?;
+    let client = cluster::connect(args).await?;
+    let mut acls = fetch(&client).await?;
+    acls.retain(|acl| selection.names(acl));
+    if acls.is_empty() && !args.get_flag("if-exists") {
+        return Err(failure(
+            "no ACL matches: `chronik acl list` lists them; DENY needs --deny, and PREFIXED needs --prefixed",
+        ));
+    }
+    if args.get_flag("dry-run") {
+        return print(args, Some("dry run: would remove"), &acls);
+    }
+    if !acls.is_empty() {
+        let bindings: Vec<_> = acls.iter().map(to_binding).collect();
+        client.delete_acls(&bindings).await.map_err(explain)?;
+    }
+    print(args, Some("removed"), &acls)
+}
+
+async fn list(args: &ArgMatches, selection: &Selection) -> Outcome {
+    let client = cluster::connect(args).await?;
+    let mut acls = fetch(&client).await?;
+    acls.retain(|acl| selection.is_affected_by(acl));
+    print(args, None, &acls)
+}
+
+/// All ACLs, sorted by resource.
+async fn fetch(client: &Client) -> Result<Vec<Acl>, Failure> {
+    let bindings = client.acls().await.map_err(explain)?;
+    let count = bindings.len();
+    let mut acls: Vec<_> = bindings.into_iter().filter_map(from_binding).collect();
+    if acls.len() < count {
+        let unknown = count - acls.len();
+        output::note(&format!(
+            "chronik: warning: {unknown} ACLs are left out, because this version does not know their resource type or operation"
+        ));
+    }
+    acls.sort();
+    Ok(acls)
+}
+
+fn print(args: &ArgMatches, action: Option<&str>, acls: &[Acl]) -> Outcome {
+    let header = [
+        "RESOURCE",
+        "NAME",
+        "PATTERN",
+        "PRINCIPAL",
+        "HOST",
+        "OPERATION",
+        "PERMISSION",
+    ];
+    let rows = acls.iter().map(|acl| {
+        let cells = [
+            acl.resource_type.name(),
+            &acl.name,
+            acl.pattern_type.name(),
+            &acl.principal,
+            &acl.host,
+            acl.operation.name(),
+            acl.permission.name(),
+        ];
+        cells.map(str::to_owned).to_vec()
+    });
+    let table = table(&header, &[], rows);
+    let text = match (action, acls.len()) {
+        (_, 0) => "no ACLs".to_owned(),
+        (None, _) => table,
+        (Some(action), 1) => format!("{action} 1 ACL\n{table}"),
+        (Some(action), count) => format!("{action} {count} ACLs\n{table}"),
+    };
+    output::result(args, &acls.iter().map(to_json).collect(), &text)
+}
+
+fn to_json(acl: &Acl) -> Value {
+    json!({
+        "resource_type": acl.resource_type.name(),
+        "resource_name": acl.name,
+        "pattern_type": acl.pattern_type.name(),
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": acl.operation.name(),
+        "permission": acl.permission.name(),
+    })
+}
+
+fn to_binding(acl: &Acl) -> AclBinding {
+    AclBinding {
+        resource_type: acl.resource_type.code(),
+        pattern_type: acl.pattern_type.code(),
+        name: acl.name.clone(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.code(),
+        permission: acl.permission.code(),
+    }
+}
+
+fn from_binding(binding: AclBinding) -> Option<Acl> {
+    Some(Acl {
+        resource_type: ResourceType::from_code(binding.resource_type)?,
+        pattern_type: PatternType::from_code(binding.pattern_type)?,
+        name: binding.name,
+        principal: binding.principal,
+        host: binding.host,
+        operation: AclOperation::from_code(binding.operation)?,
+        permission: Permission::from_code(binding.permission)?,
+    })
+}

@@ -1,0 +1,223 @@
+//! `chronik bench`: runs a workload of `chronik-bench` on a temporary topic and prints the result.
+
+mod args;
+mod compare;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use chronik_bench::report::{MEASUREMENT_HEADER, Sample, number};
+use chronik_bench::{Fault, LocalCluster, Options, Progress, Report, Workload};
+use chronik_client::Client;
+use chronik_verify::TemporaryTopic;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+
+use super::load_test::{self, ProgressLine, ResultFile, Signals, failure, usage, value};
+use super::output::{self, Output, printable};
+use super::{Failure, Outcome, cluster};
+use crate::os;
+
+/// The workload of `chronik bench` without a subcommand.
+const DEFAULT: Workload = Workload::Mixed;
+
+const NOTES: &str = "\
+Every run creates a topic, reads it back and deletes it, also after Ctrl-C.
+Exit codes: 0 passed; 1 a record was lost, duplicated or corrupt, or the run failed or was interrupted.";
+
+const FAILOVER_NOTES: &str = "\
+Without --command, starts three Chronik nodes on this machine and kills the one that leads the most partitions.
+--command runs in `sh -c` with BENCH_TOPIC, and with BENCH_LEADER_ID and BENCH_LEADER_ADDRESS of that broker. Example:
+  chronik bench failover --bootstrap kafka1:9092 --command 'docker kill kafka$BENCH_LEADER_ID'";
+
+pub(crate) fn command() -> Command {
+    Command::new("bench")
+        .about("Measure throughput and latency of any Kafka-compatible cluster")
+        .after_help(format!(
+            "Without a subcommand, runs `{}`.\n{NOTES}",
+            DEFAULT.name()
+        ))
+        .args_conflicts_with_subcommands(true)
+        .args(args::of(DEFAULT))
+        .subcommands(Workload::ALL.map(workload_command))
+        .subcommand(compare::command())
+}
+
+fn workload_command(workload: Workload) -> Command {
+    let about = match workload {
+        Workload::Produce => "Measure produce throughput and latency",
+        Workload::Consume => "Fill a topic, then measure how fast consumers read it",
+        Workload::EndToEnd => "Measure the latency from producer to consumer at a fixed rate",
+        Workload::Mixed => "Measure producers and consumers that run at the same time",
+        Workload::Failover => {
+            "Cause a fault under load and measure how long partitions are unavailable"
+        }
+        Workload::Transactions(_) => "Measure transactions per second and commit latency",
+    };
+    let notes = match workload {
+        Workload::Failover => format!("{FAILOVER_NOTES}\n{NOTES}"),
+        _ => NOTES.to_owned(),
+    };
+    Command::new(workload.name())
+        .about(about)
+        .after_help(notes)
+        .args(args::of(workload))
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let (name, args) = args.subcommand().unwrap_or_else(|| (DEFAULT.name(), args));
+    let Some(workload) = Workload::ALL
+        .into_iter()
+        .find(|workload| workload.name() == name)
+    else {
+        return compare::run(args);
+    };
+    let options = args::options(workload, args)?;
+    let fault_after = (workload == Workload::Failover)
+        .then(|| fault_after(args))
+        .transpose()?;
+    let html = ResultFile::open(args, "report")?;
+    // With the lower limit, a connection that cannot be opened reports its own error.
+    let _ = os::raise_open_files();
+    os::keep_free_memory();
+    cluster::run(async {
+        let mut report = match fault_after {
+            Some(after) if !args.contains_id("command") => {
+                on_local_cluster(args, &options, after, &Signals::install()?).await?
+            }
+            _ => on_cluster(args, &options, fault_after).await?,
+        };
+        report.bench_version = super::version().to_owned();
+        let written = html.map_or(Ok(()), |file| file.write(&report.to_html()));
+        print(&report, args.get_flag("json"))?;
+        match report.passed {
+            true => written,
+            false => Err(failure(report.errors.join("; "))),
+        }
+    })
+}
+
+/// Checks the options of `failover`; returns the time of its fault.
+fn fault_after(args: &ArgMatches) -> Result<Duration, Failure> {
+    let mut naming_a_cluster = ["bootstrap", "profile", "command-config"].into_iter();
+    if !args.contains_id("command")
+        && let Some(flag) =
+            naming_a_cluster.find(|flag| args.value_source(flag) == Some(ValueSource::CommandLine))
+    {
+        return Err(usage(format!(
+            "failover with --{flag} needs --command, which causes the fault; without both, it starts a local cluster",
+        )));
+    }
+    let duration: Duration = value(args, "duration");
+    match args.get_one::<Duration>("fault-after") {
+        Some(after) if *after >= duration => {
+            Err(usage("--fault-after must be shorter than --duration"))
+        }
+        Some(after) => Ok(*after),
+        None => Ok(duration / 4),
+    }
+}
+
+async fn on_cluster(
+    args: &ArgMatches,
+    options: &Options,
+    fault_after: Option<Duration>,
+) -> Result<Report, Failure> {
+    // Ctrl-C at the password prompt must still end the process.
+    let target = cluster::target(args)?;
+    let signals = &Signals::install()?;
+    let client = signals
+        .unless(1, cluster::connect_to(&target, options.client()))
+        .await?;
+    let topic = new_topic(args, &client);
+    let fault = fault_after
+        .and_then(|after| Some((after, Fault::Command(args.get_one::<String>("command")?))));
+    let work = signals.unless(1, measure(args, &client, &topic, options, fault));
+    load_test::with_topic(args, &client, &topic, signals, work).await
+}
+
+/// The topic is removed with the cluster.
+async fn on_local_cluster(
+    args: &ArgMatches,
+    options: &Options,
+    fault_after: Duration,
+    signals: &Signals,
+) -> Result<Report, Failure> {
+    let binary = std::env::current_exe();
+    let binary =
+        binary.map_err(|error| failure(format!("cannot find this program's file: {error}")))?;
+    let parent = args
+        .get_one::<PathBuf>("data-dir")
+        .cloned()
+        .unwrap_or_else(std::env::temp_dir);
+    let work = async {
+        let mut local = LocalCluster::start(&binary, &parent, options.timeout)
+            .await
+            .map_err(failure)?;
+        let client = local.connect(options.client()).await.map_err(failure)?;
+        let topic = new_topic(args, &client);
+        topic.create(&client).await.map_err(cluster::explain)?;
+        let fault = Some((fault_after, Fault::Kill(&mut local)));
+        let mut report = measure(args, &client, &topic, options, fault).await?;
+        report.broker.version = format!("Chronik {}", super::version());
+        Ok(report)
+    };
+    signals.unless(1, Box::pin(work)).await
+}
+
+fn new_topic(args: &ArgMatches, client: &Client) -> TemporaryTopic {
+    TemporaryTopic::new(client, "chronik-bench", &load_test::topic_options(args))
+}
+
+async fn measure(
+    args: &ArgMatches,
+    client: &Client,
+    topic: &TemporaryTopic,
+    options: &Options,
+    fault: Option<(Duration, Fault<'_>)>,
+) -> Result<Report, Failure> {
+    let line = ProgressLine::new(args);
+    let show = |progress: Progress| line.show(&describe(progress));
+    Box::pin(chronik_bench::run(client, topic, options, fault, &show))
+        .await
+        .map_err(failure)
+}
+
+fn describe(progress: Progress) -> String {
+    let side = |name, sample: Option<Sample>| {
+        let sample = sample?;
+        let p99 = sample
+            .latency_ms
+            .map_or_else(|| "-".to_owned(), |latency| number(latency.p99));
+        let (records, megabytes) = (sample.records_per_second, number(sample.mb_per_second));
+        Some(format!(
+            " | {name} {records:.0}/s, {megabytes} MB/s, p99 {p99} ms"
+        ))
+    };
+    let sides = [
+        side("produce", progress.produce),
+        side("consume", progress.consume),
+    ];
+    let sides: String = sides.into_iter().flatten().collect();
+    format!(
+        "{} {:.0} s{sides}",
+        progress.phase,
+        progress.elapsed.as_secs_f64()
+    )
+}
+
+fn print(report: &Report, as_json: bool) -> Outcome {
+    let mut out = Output::new();
+    if as_json {
+        out.json(report)?;
+        return out.flush();
+    }
+    let lines = |facts: Vec<(&str, String)>| {
+        let line = |(name, text): &(&str, String)| format!("{name:<12}{}", printable(text));
+        facts.iter().map(line).collect::<Vec<_>>().join("\n")
+    };
+    let numbers: Vec<usize> = (1..MEASUREMENT_HEADER.len()).collect();
+    let table = output::table(&MEASUREMENT_HEADER, &numbers, report.measurement_rows());
+    out.line(&[lines(report.conditions()), table, lines(report.findings())].join("\n\n"))?;
+    out.flush()
+}

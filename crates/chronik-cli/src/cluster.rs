@@ -1,0 +1,285 @@
+//! `chronik cluster`, and what all commands that talk to a cluster share: `--bootstrap`, connecting,
+//! and errors in words that say what to do.
+//!
+//! Absent: any retry beyond the client's own.
+
+mod address;
+mod can_restart;
+mod elect_leaders;
+mod moves;
+mod nodes;
+pub(crate) mod operate;
+mod partitions;
+mod recover;
+mod status;
+mod upgrade;
+
+use std::future::Future;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, ClientOptions};
+use chronik_io::ExitCode;
+use chronik_settings::nearest;
+use chronik_types::ErrorCode;
+use clap::{Arg, ArgMatches, Command};
+
+use super::connection::{Target, advice};
+use super::{Failure, Outcome};
+
+/// The commands about the cluster itself.
+pub(crate) fn command() -> Command {
+    Command::new("cluster")
+        .about("Check cluster health, add and remove nodes, move replicas and upgrade")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(status::command())
+        .subcommands(nodes::commands())
+        .subcommands(moves::commands())
+        .subcommand(can_restart::command())
+        .subcommand(upgrade::command())
+        .subcommand(elect_leaders::command())
+        .subcommand(recover::command())
+}
+
+pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
+    let (name, args) = args.subcommand().expect("clap requires a subcommand");
+    let target = Target::resolve(args, || address::find(args))?;
+    match name {
+        "status" => run(status::run(args, &target)),
+        "elect-leaders" => run(elect_leaders::run(args, &target)),
+        "recover" => run(recover::run(args, &target)),
+        "rebalance" => run(moves::rebalance(args, &target)),
+        "reassign" => run(moves::reassign(args, &target)),
+        "moves" => run(moves::moves(args, &target)),
+        "can-restart" => run(can_restart::run(args, &target)),
+        "upgrade" => run(upgrade::run(args, &target)),
+        name => run(nodes::run(name, args, &target)),
+    }
+}
+
+/// The option that says where the cluster is, for commands about what is in it. The default is where a
+/// node listens that was told nothing.
+pub(crate) fn bootstrap() -> Arg {
+    address::bootstrap().default_value(address::DEFAULT)
+}
+
+/// Adds `--json` and `--bootstrap`.
+pub(crate) fn with_json_and_bootstrap(command: Command) -> Command {
+    command.args([super::output::json_flag(), bootstrap()])
+}
+
+/// Runs a command that talks to a cluster.
+pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
+    run_erased(std::pin::pin!(command))
+}
+
+/// Not generic: tokio compiles each type of future that it blocks on three times.
+fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| {
+            Failure::new(
+                ExitCode::Failure,
+                format!("cannot start the worker threads: {e}"),
+            )
+        })?;
+    let outcome = runtime.block_on(command);
+    // A thread may still wait for standard input.
+    runtime.shutdown_background();
+    outcome
+}
+
+/// The cluster of `--bootstrap` and the other connection options. It may prompt for a password.
+pub(crate) fn target(args: &ArgMatches) -> Result<Target, Failure> {
+    Target::resolve(args, || Ok(address::named(args)))
+}
+
+/// Connects to the cluster of [`target`].
+pub(crate) async fn connect(args: &ArgMatches) -> Result<Client, Failure> {
+    connect_to(&target(args)?, ClientOptions::default()).await
+}
+
+/// As [`connect`], with a client whose requests and retries end within `limit`.
+pub(crate) async fn connect_within(target: &Target, limit: Duration) -> Result<Client, Failure> {
+    let mut options = ClientOptions {
+        patience: limit,
+        ..ClientOptions::default()
+    };
+    let connection = &mut options.connection;
+    connection.request_timeout = connection.request_timeout.min(limit);
+    // An address that does not respond leaves time for the next.
+    connection.connect_timeout = connection.connect_timeout.min(limit / 2);
+    connect_to(target, options).await
+}
+
+/// As [`connect`], with these options.
+pub(crate) async fn connect_to(target: &Target, options: ClientOptions) -> Result<Client, Failure> {
+    let connected = target.connect(options).await;
+    connected.map_err(|error| explain_at(&target.addresses, &error))
+}
+
+/// As [`explain`], for a question that any of the addresses may answer: if none can be reached, all are
+/// named.
+fn explain_at(addresses: &[String], error: &ClientError) -> Failure {
+    Failure::new(ExitCode::Failure, words_at(addresses, error))
+}
+
+fn words_at(addresses: &[String], error: &ClientError) -> String {
+    match (error.root(), addresses) {
+        (ClientError::Connect { .. }, [others @ .., last]) if !others.is_empty() => format!(
+            "cannot reach a broker at {} or {last}: start them, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT",
+            others.join(", ")
+        ),
+        _ => words(error),
+    }
+}
+
+/// An error as one line that says what to do.
+pub(crate) fn explain(error: ClientError) -> Failure {
+    Failure::new(ExitCode::Failure, words(&error))
+}
+
+/// As [`explain`], for commands about topics that there are: one that is missing was mistyped.
+pub(crate) async fn explain_existing(client: &Client, error: &ClientError) -> Failure {
+    let text = match missing_topic(error) {
+        Some(topic) => {
+            // The advice is as good without a name.
+            let known = client.all_topics().await.unwrap_or_default();
+            mistyped(topic, known.keys().map(String::as_str))
+        }
+        None => words(error),
+    };
+    Failure::new(ExitCode::Failure, text)
+}
+
+/// For an empty list: a broker silently leaves out what the principal may not describe.
+pub(crate) fn note_hidden(client: &Client) {
+    let security = &client.options().connection.security;
+    if security.tls.is_some() || security.sasl.is_some() {
+        super::output::note("note: the brokers leave out what this user may not describe");
+    }
+}
+
+fn mistyped<'a>(topic: &str, known: impl Iterator<Item = &'a str>) -> String {
+    let advice = match nearest(topic, known) {
+        Some(near) => format!("did you mean {near}? "),
+        None => String::new(),
+    };
+    format!("topic {topic} does not exist: {advice}`chronik topic list` lists the topics")
+}
+
+/// The topic that is missing, if that is the error.
+fn missing_topic(error: &ClientError) -> Option<&str> {
+    match error.root() {
+        ClientError::UnknownTopic(topic) => Some(topic),
+        ClientError::Refused { subject, code, .. }
+            if *code == ErrorCode::UnknownTopicOrPartition && !subject.is_empty() =>
+        {
+            Some(subject)
+        }
+        _ => None,
+    }
+}
+
+/// As [`explain`], the words alone.
+pub(crate) fn words(error: &ClientError) -> String {
+    if let Some(text) = advice::explain(error) {
+        return text;
+    }
+    if let Some(topic) = missing_topic(error) {
+        return format!(
+            "topic {topic} does not exist: create it with `chronik topic create {topic}`"
+        );
+    }
+    match error.root() {
+        ClientError::Connect { addr, kind, .. }
+            if *kind == std::io::ErrorKind::ConnectionRefused =>
+        {
+            format!(
+                "connection refused by {addr}: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT"
+            )
+        }
+        ClientError::Connect { addr, message, .. } => format!(
+            "cannot reach {addr}: {message}; pass a reachable broker with --bootstrap HOST:PORT"
+        ),
+        ClientError::Refused { subject, code, .. } if *code == ErrorCode::TopicAlreadyExists => {
+            format!("topic {subject} already exists; pass --if-not-exists to ignore this")
+        }
+        // The server's own words say what is wrong with what was asked for.
+        ClientError::Refused {
+            code,
+            message: Some(message),
+            ..
+        } if !code.is_retriable() => format!("{message} ({code})"),
+        ClientError::Refused { code, .. } if *code == ErrorCode::MessageTooLarge => format!(
+            "the record batch is larger than the topic allows ({code}): raise its max.message.bytes with `chronik topic alter`"
+        ),
+        ClientError::OffsetOutOfRange {
+            topic,
+            partition,
+            offset,
+        } => format!(
+            "offset {offset} is out of range for {topic}-{partition}: `chronik topic describe {topic}` shows the start and end offsets"
+        ),
+        ClientError::Closed { addr, .. } if matches!(error, ClientError::Closed { .. }) => {
+            format!(
+                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a Kafka listener"
+            )
+        }
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_connection_says_that_the_node_is_not_there() {
+        let error = ClientError::Connect {
+            addr: "h:1".into(),
+            kind: std::io::ErrorKind::ConnectionRefused,
+            message: "refused".into(),
+        };
+        let expected = "connection refused by h:1: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT";
+        assert_eq!(words(&error), expected);
+        let after_a_while = ClientError::GaveUp {
+            after: std::time::Duration::from_secs(30),
+            last: Box::new(error),
+        };
+        assert_eq!(words(&after_a_while), expected);
+    }
+
+    #[test]
+    fn where_no_address_can_be_reached_all_are_named() {
+        let error = ClientError::Connect {
+            addr: "h:3".into(),
+            kind: std::io::ErrorKind::ConnectionRefused,
+            message: "refused".into(),
+        };
+        let all = ["h:1", "h:2", "h:3"].map(str::to_owned);
+        let text = words_at(&all, &error);
+        assert!(text.contains("at h:1, h:2 or h:3: start them"), "{text}");
+        assert_eq!(words_at(&all[2..], &error), words(&error));
+    }
+
+    #[test]
+    fn a_missing_topic_says_how_to_create_it() {
+        let error = ClientError::UnknownTopic("orders".into());
+        assert!(words(&error).contains("`chronik topic create orders`"));
+    }
+
+    #[test]
+    fn a_mistyped_topic_is_not_to_be_created() {
+        let known = ["orders", "payments"];
+        assert_eq!(
+            mistyped("order", known.into_iter()),
+            "topic order does not exist: did you mean orders? `chronik topic list` lists the topics"
+        );
+        assert_eq!(
+            mistyped("nope", known.into_iter()),
+            "topic nope does not exist: `chronik topic list` lists the topics"
+        );
+    }
+}

@@ -1,0 +1,227 @@
+//! What all commands that submit an operation share: their options, the output of the plan, and
+//! `--wait`.
+//!
+//! Absent: checks of the operation. The controller refuses what is unsafe.
+
+mod goal;
+pub(super) mod plan;
+mod progress;
+mod wait;
+
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Operation, Plan};
+use chronik_io::ExitCode;
+use chronik_types::{ErrorCode, NodeId};
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use serde_json::json;
+
+use super::super::output::Output;
+use super::super::time::parse_duration;
+use super::super::{Failure, Outcome};
+use super::words;
+pub(super) use goal::Goal;
+pub(super) use wait::Waiter;
+
+pub(super) fn flag(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .action(ArgAction::SetTrue)
+        .help(help)
+}
+
+pub(crate) fn json_flag() -> Arg {
+    flag("json", "Print one line of JSON instead of text")
+}
+
+pub(super) fn node_arg() -> Arg {
+    Arg::new("NODE")
+        .required(true)
+        .value_parser(value_parser!(i32).range(0..))
+        .help("The node's id")
+}
+
+pub(super) fn node(args: &ArgMatches) -> NodeId {
+    NodeId::new(*args.get_one("NODE").expect("clap requires the node"))
+}
+
+/// `--wait` and `--timeout`.
+pub(super) fn wait_options() -> [Arg; 2] {
+    [
+        flag(
+            "wait",
+            "Show the progress until the moves are complete; Ctrl-C ends only the waiting",
+        ),
+        Arg::new("timeout")
+            .long("timeout")
+            .value_name("DURATION")
+            .value_parser(parse_duration)
+            .requires("wait")
+            .help("Fail if the moves are not complete after this long; they continue"),
+    ]
+}
+
+/// The options of a command that moves replicas, which [`Mode::of`] reads.
+pub(crate) fn move_options() -> [Arg; 3] {
+    let dry_run = flag(
+        "dry-run",
+        "Show the moves and the load of each node afterwards, and change nothing",
+    );
+    let [wait, timeout] = wait_options();
+    [dry_run.conflicts_with("wait"), wait, timeout]
+}
+
+/// How far a command takes its operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    DryRun,
+    Submit,
+    /// Until it is complete, or at most this long.
+    Wait(Option<Duration>),
+}
+
+impl Mode {
+    pub(crate) fn of(args: &ArgMatches) -> Self {
+        match (args.get_flag("dry-run"), args.get_flag("wait")) {
+            (true, _) => Self::DryRun,
+            (false, true) => Self::Wait(args.get_one("timeout").copied()),
+            (false, false) => Self::Submit,
+        }
+    }
+}
+
+/// Submits an operation and reports on it. JSON is one line, printed when the command ends.
+pub(crate) async fn run(
+    client: &Client,
+    operation: &Operation,
+    mode: Mode,
+    as_json: bool,
+) -> Outcome {
+    let dry_run = mode == Mode::DryRun;
+    let plan = client.operate(operation, dry_run).await.map_err(explain)?;
+    // Before the output: a user who has read that may press Ctrl-C at once.
+    let waiter = match (mode, &plan.refusal, Goal::of(operation)) {
+        (Mode::Wait(timeout), None, Some(goal)) => Some(Waiter::new(goal, &plan.moves, timeout)?),
+        _ => None,
+    };
+    let mut out = Output::new();
+    let mut say = |text: &str| match as_json || text.is_empty() {
+        true => Ok(()),
+        false => out.line(text).and_then(|()| out.flush()),
+    };
+    say(&text(operation, &plan, mode))?;
+    let has_waited = waiter.is_some();
+    let outcome = match (&plan.refusal, waiter) {
+        (Some(refusal), _) => Err(refused(refusal)),
+        (None, Some(waiter)) => waiter.run(client).await.and_then(|done| say(&done)),
+        (None, None) => Ok(()),
+    };
+    if as_json {
+        let mut report = plan::json(&plan);
+        report["operation"] = json!(name(operation));
+        report["node"] = json!(operation.node().map(NodeId::get));
+        report["dry_run"] = json!(dry_run);
+        report["accepted"] = json!(plan.refusal.is_none());
+        report["complete"] = json!(has_waited.then_some(outcome.is_ok()));
+        report["error"] = json!(outcome.as_ref().err().map(|failure| &failure.message));
+        out.json(&report)?;
+        out.flush()?;
+    }
+    outcome
+}
+
+/// As [`super::explain`], for the requests that only a recent Chronik serves.
+pub(super) fn explain(error: ClientError) -> Failure {
+    Failure::new(ExitCode::Failure, reason(&error))
+}
+
+/// As [`explain`], the words alone.
+pub(super) fn reason(error: &ClientError) -> String {
+    match (error.root(), error.code()) {
+        (ClientError::Version { addr, .. }, _) => format!(
+            "this command needs a newer Chronik: {addr} is Apache Kafka, or a Chronik version without cluster operations"
+        ),
+        (_, Some(ErrorCode::NotController)) => {
+            "there is no active controller; `chronik cluster status` shows the voters".to_owned()
+        }
+        (_, Some(ErrorCode::RequestTimedOut)) => {
+            format!("{error}; the change may still take effect, and repeating the command is safe")
+        }
+        _ => words(error),
+    }
+}
+
+/// The controller's message is complete, also where the code is retriable in other APIs.
+fn refused(refusal: &ClientError) -> Failure {
+    let text = match refusal {
+        ClientError::Refused {
+            code,
+            message: Some(message),
+            ..
+        } => format!("{message} ({code})"),
+        _ => refusal.to_string(),
+    };
+    Failure::new(ExitCode::Failure, text)
+}
+
+const fn name(operation: &Operation) -> &'static str {
+    match operation {
+        Operation::AddVoter(_) => "add-voter",
+        Operation::RemoveVoter(_) => "remove-voter",
+        Operation::Maintenance(_, true) => "maintenance-on",
+        Operation::Maintenance(_, false) => "maintenance-off",
+        Operation::Drain(_) => "drain",
+        Operation::Undrain(_) => "undrain",
+        Operation::RemoveNode(_) => "remove-node",
+        Operation::SetReplicationFactor(..) => "replication-factor",
+        Operation::Reassign { .. } => "reassign",
+        Operation::Rebalance => "rebalance",
+        Operation::CancelMoves(..) | Operation::CancelAllMoves => "cancel-moves",
+    }
+}
+
+fn text(operation: &Operation, plan: &Plan, mode: Mode) -> String {
+    let sections = match (mode, &plan.refusal) {
+        (Mode::DryRun, None) => vec![
+            plan::moves_table(&plan.moves),
+            plan::nodes_table(&plan.nodes),
+            plan::unplaced_table(&plan.unplaced),
+            format!("dry run: {}; nothing was changed", plan::total(&plan.moves)),
+        ],
+        (Mode::DryRun, Some(_)) => vec![
+            plan::moves_table(&plan.moves),
+            plan::nodes_table(&plan.nodes),
+            plan::unplaced_table(&plan.unplaced),
+        ],
+        (_, Some(_)) => vec![plan::unplaced_table(&plan.unplaced)],
+        (_, None) => vec![
+            plan::unplaced_table(&plan.unplaced),
+            accepted(operation, plan, mode),
+        ],
+    };
+    let sections: Vec<_> = sections.into_iter().filter(|s| !s.is_empty()).collect();
+    sections.join("\n\n")
+}
+
+fn accepted(operation: &Operation, plan: &Plan, mode: Mode) -> String {
+    let mut total = plan::total(&plan.moves);
+    if mode == Mode::Submit && !plan.moves.is_empty() {
+        total += "\n`chronik cluster moves --wait` shows the progress";
+    }
+    let cancelled = format!("cancelled {}", plan::counted(plan.moves.len(), "move"));
+    match operation {
+        Operation::AddVoter(node) => format!("node {node} is a voter"),
+        Operation::RemoveVoter(node) => format!("node {node} is not a voter"),
+        Operation::Maintenance(node, true) => format!("node {node} is in maintenance"),
+        Operation::Maintenance(node, false) => format!("node {node} is not in maintenance"),
+        Operation::Drain(node) => format!("draining node {node}: {total}"),
+        Operation::Undrain(node) => format!("node {node} takes replicas; {cancelled}"),
+        Operation::RemoveNode(node) => format!("removing node {node}: {total}"),
+        Operation::SetReplicationFactor(topic, factor) => {
+            format!("changing the replication factor of {topic} to {factor}: {total}")
+        }
+        Operation::Reassign { topic, .. } => format!("reassigning {topic}: {total}"),
+        Operation::Rebalance => format!("rebalancing: {total}"),
+        Operation::CancelMoves(..) | Operation::CancelAllMoves => cancelled,
+    }
+}

@@ -1,0 +1,356 @@
+//! `chronik cluster status`: nodes, the quorum of the metadata log, and partitions that are not as they
+//! should be.
+//!
+//! Ends with a failure when the cluster is not healthy, so that scripts can wait for it. Absent: what
+//! is within topics (`chronik topic describe`) and groups.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use chronik_client::health::{CONTROLLER, Health, Overview, Status, Voters, drain, span};
+use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, NodeState};
+use chronik_io::{Clock, ExitCode};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use serde_json::json;
+use tokio::signal::unix::SignalKind;
+use tokio::time::Instant;
+
+use super::super::connection::{Target, advice};
+use super::super::os::signals;
+use super::super::output::{Output, size, table};
+use super::super::time::parse_duration;
+use super::super::{Failure, Outcome};
+use super::{address, explain_at, moves, partitions, words};
+use crate::time::rfc3339;
+
+/// Between two looks of `--watch`.
+const WATCH: Duration = Duration::from_secs(2);
+/// Between two looks of `--wait-healthy`.
+const POLL: Duration = Duration::from_millis(250);
+/// Empties a terminal and begins at its top.
+const CLEAR: &[u8] = b"\x1b[2J\x1b[H";
+
+const HELP: &str = "\
+Node columns:
+  STATE          active: serving clients
+                 fenced: stopped, or its broker session expired
+                 unregistered: joining, or removed from the cluster
+                 other cluster: reports a different cluster ID
+                 no answer: unreachable (only without a controller)
+                 empty: empty data directory (only without a controller)
+  METADATA ROLE  controller: the active controller, leader of the quorum
+                 voter: can become the controller in a failover
+                 observer: replicates the metadata log without voting
+  METADATA LAG   committed metadata log entries that the node lacks
+  LAST CONTACT   time since the node last responded to the controller
+  CLOCK SKEW     difference from the controller's clock
+  DISK FREE      space left for records; when full, the node rejects writes
+  VERSION        the node's software; unknown while it is down
+  MODE           maintenance: leads only what no other replica can lead
+                 draining, drained: its replicas are moving, or have moved
+                 removing: drains, and then leaves the cluster
+
+Partition states, most severe first:
+  offline           no working leader: produce and fetch requests fail
+  read-only         the leader's disk is full: produce requests fail
+  under min ISR     the ISR is below min.insync.replicas: acks=all fails
+  under-replicated  a replica is out of the ISR; clients are not affected
+
+Warnings, notes and modes do not make a cluster unhealthy.
+Exit codes: 0 the cluster is healthy; 1 it is unhealthy or unreachable.
+Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
+
+pub(super) fn command() -> Command {
+    Command::new("status")
+        .about("Show cluster health: brokers, the controller quorum, and offline or under-replicated partitions")
+        .after_help(HELP)
+        .arg(
+            Arg::new("json")
+                .long("json")
+                .action(ArgAction::SetTrue)
+                .help("Print one line of JSON instead of tables"),
+        )
+        .arg(
+            Arg::new("watch")
+                .long("watch")
+                .action(ArgAction::SetTrue)
+                .help("Refresh every two seconds until interrupted"),
+        )
+        .arg(
+            Arg::new("wait-healthy")
+                .long("wait-healthy")
+                .value_name("DURATION")
+                .value_parser(parse_duration)
+                .conflicts_with("watch")
+                .help("Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps of a rolling restart"),
+        )
+        .arg(
+            Arg::new("nodes")
+                .long("nodes")
+                .value_name("N")
+                .value_parser(value_parser!(u16).range(1..))
+                .help("Require at least N registered nodes, for example after adding a broker"),
+        )
+        .args(address::options())
+}
+
+pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let mut looker = Looker {
+        args,
+        target,
+        client: None,
+    };
+    if args.get_flag("watch") {
+        return watch(looker).await;
+    }
+    let seen = match args.get_one::<Duration>("wait-healthy") {
+        Some(patience) => looker.wait_healthy(*patience).await?,
+        None => looker.look().await?,
+    };
+    let mut out = Output::new();
+    seen.print(&mut out, args)?;
+    out.flush()?;
+    match seen.0.health.is_good() {
+        true => Ok(()),
+        false => Err(Failure::new(
+            ExitCode::Failure,
+            format!("not healthy: {}", seen.0.health.problems.join("; ")),
+        )),
+    }
+}
+
+/// Shows the cluster until somebody has seen enough, which is no failure. What is being printed then is
+/// printed whole.
+async fn watch(looker: Looker<'_>) -> Outcome {
+    let mut interrupt = signals(SignalKind::interrupt())?;
+    let mut terminate = signals(SignalKind::terminate())?;
+    tokio::select! {
+        failed = show(looker) => failed,
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// Ends only if nothing can be printed, or if TLS or the login fails.
+async fn show(mut looker: Looker<'_>) -> Outcome {
+    let as_json = looker.args.get_flag("json");
+    let mut out = Output::new();
+    loop {
+        let look = match looker.try_look().await {
+            Err(error @ ClientError::Security { .. }) => return Err(looker.explain(&error)),
+            look => look.map_err(|error| looker.explain(&error)),
+        };
+        let now = rfc3339(Clock::real().wall().as_millis());
+        if std::io::stdout().is_terminal() && !as_json {
+            out.bytes(CLEAR)?;
+        }
+        if as_json {
+            let mut told = match look {
+                Ok(seen) => seen.0.json(),
+                Err(failure) => json!({ "healthy": false, "problems": [failure.message] }),
+            };
+            told["time"] = json!(now);
+            out.json(&told)?;
+        } else {
+            let text = look.map_or_else(|failure| failure.message, |seen| seen.text());
+            out.line(&format!("{now}\n{text}\n"))?;
+        }
+        out.flush()?;
+        tokio::time::sleep(WATCH).await;
+    }
+}
+
+/// Looks again and again, over the same connections.
+struct Looker<'a> {
+    args: &'a ArgMatches,
+    target: &'a Target,
+    client: Option<Client>,
+}
+
+impl Looker<'_> {
+    async fn look(&mut self) -> Result<Seen, Failure> {
+        let seen = self.try_look().await;
+        seen.map_err(|error| self.explain(&error))
+    }
+
+    fn explain(&self, error: &ClientError) -> Failure {
+        explain_at(&self.target.addresses, error)
+    }
+
+    async fn try_look(&mut self) -> Result<Seen, ClientError> {
+        let client = match &self.client {
+            Some(client) => client,
+            None => {
+                let client = self.target.connect(impatient()).await?;
+                self.client.insert(client)
+            }
+        };
+        let overview = Overview::take(client, &self.target.addresses, words).await?;
+        let mut health = Health::of(&overview);
+        if let Some(nodes) = self.args.get_one::<u16>("nodes") {
+            health.expect(usize::from(*nodes), &overview);
+        }
+        Ok(Seen(Status { overview, health }))
+    }
+
+    /// The first look at a healthy cluster, or the last one in time.
+    async fn wait_healthy(&mut self, patience: Duration) -> Result<Seen, Failure> {
+        let deadline = Instant::now() + patience;
+        let mut last = None;
+        loop {
+            let look = tokio::time::timeout_at(deadline, self.try_look()).await;
+            match look {
+                Ok(Ok(seen)) if seen.0.health.is_good() => return Ok(seen),
+                // Waiting does not help with wrong credentials or a missing right.
+                Ok(Err(error)) if advice::explain(&error).is_some() => {
+                    return Err(self.explain(&error));
+                }
+                Ok(seen) => last = Some(seen.map_err(|error| self.explain(&error))),
+                Err(_) => {
+                    let late = || {
+                        Failure::new(
+                            ExitCode::Failure,
+                            "timed out waiting for a response from the cluster",
+                        )
+                    };
+                    return last.unwrap_or_else(|| Err(late()));
+                }
+            }
+            tokio::time::sleep_until(deadline.min(Instant::now() + POLL)).await;
+        }
+    }
+}
+
+/// One that is gone shall not keep a status waiting for long.
+fn impatient() -> ClientOptions {
+    ClientOptions {
+        connection: ConnectionOptions {
+            connect_timeout: Duration::from_secs(2),
+            request_timeout: Duration::from_secs(10),
+            ..ConnectionOptions::default()
+        },
+        patience: Duration::from_secs(3),
+        ..ClientOptions::default()
+    }
+}
+
+/// A cluster and what to think of it.
+struct Seen(Status);
+
+impl Seen {
+    fn print(&self, out: &mut Output, args: &ArgMatches) -> Result<(), Failure> {
+        match args.get_flag("json") {
+            true => out.json(&self.0.json()),
+            false => out.line(&self.text()),
+        }
+    }
+
+    fn text(&self) -> String {
+        let overview = &self.0.overview;
+        let verdict = match self.0.health.is_good() {
+            true => "healthy",
+            false => "NOT healthy",
+        };
+        let mut text = format!("cluster {}: {verdict}\n", overview.cluster_id);
+        if let Ok(quorum) = &overview.quorum {
+            text += &format!(
+                "metadata: node {} is the controller in epoch {}, {} entries committed\n",
+                quorum.leader, quorum.epoch, quorum.high_watermark
+            );
+        }
+        if let Some(voters) = Voters::of(overview) {
+            text += &format!("quorum: {}\n", voters.text());
+        }
+        let topics = overview.topics.values();
+        let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
+        let topics = overview.topics.len();
+        text += &format!("topics: {topics}, partitions: {partitions}\n");
+        if let Some(operations) = overview.operations.as_ref().filter(|o| !o.moves.is_empty()) {
+            text += &format!("moves: {}\n", moves::summary(&operations.moves));
+        }
+        let section = |title: &str, lines: &[String]| {
+            let lines = lines.iter().map(|line| format!("{title}: {line}\n"));
+            lines.collect::<String>()
+        };
+        text += &section("problem", &self.0.health.problems);
+        text += &section("warning", &self.0.health.warnings);
+        text += &section("note", &self.0.health.remarks);
+        text += &format!("\n{}", self.nodes_table());
+        if !self.0.health.partitions.is_empty() {
+            text += &format!("\n\n{}", partitions::text(&self.0.health.partitions));
+        }
+        text
+    }
+
+    fn nodes_table(&self) -> String {
+        let mut header = vec![
+            "NODE",
+            "ADDRESS",
+            "STATE",
+            "METADATA ROLE",
+            "METADATA LAG",
+            "LAST CONTACT",
+            "CLOCK SKEW",
+            "DISK FREE",
+        ];
+        let has_operations = self.0.overview.operations.is_some();
+        if has_operations {
+            header.extend(["VERSION", "MODE"]);
+        }
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let rows = self.0.overview.nodes.iter().map(|(id, node)| {
+            let replica = node.replica.as_ref();
+            // The controller hears itself.
+            let others = replica.filter(|_| self.0.role(*id, node) != Some(CONTROLLER));
+            let heard = others.and_then(|replica| replica.heard_ago);
+            let clock = self.0.overview.clock_of(*id);
+            let mut cells = vec![
+                id.to_string(),
+                or_dash(node.registered.as_ref().map(|node| node.addr.clone())),
+                self.0.state(node).to_owned(),
+                or_dash(self.0.role(*id, node).map(str::to_owned)),
+                or_dash(self.0.overview.behind(*id).map(|behind| behind.to_string())),
+                or_dash(heard.map(|ago| format!("{} ago", span(ago)))),
+                or_dash(clock.map(|(ahead, error)| clock_text(ahead, error))),
+                or_dash(node.disk.map(|disk| match node.is_full() {
+                    true => "full".to_owned(),
+                    false => size(disk.usable),
+                })),
+            ];
+            if has_operations {
+                let state = self.0.overview.state_of(*id);
+                cells.push(or_dash(state.and_then(|state| state.version.clone())));
+                cells.push(or_dash(state.and_then(mode)));
+            }
+            cells
+        });
+        table(&header, &[0, 4, 7], rows)
+    }
+}
+
+/// What operators have asked of a node.
+fn mode(state: &NodeState) -> Option<String> {
+    let modes = [state.maintenance.then_some("maintenance"), drain(state)];
+    let modes: Vec<_> = modes.into_iter().flatten().collect();
+    (!modes.is_empty()).then(|| modes.join(", "))
+}
+
+/// Skew within the measurement error is shown as none.
+fn clock_text(ahead_ms: i64, error_ms: i64) -> String {
+    match ahead_ms.abs() <= error_ms {
+        true => "none".to_owned(),
+        false => format!("{ahead_ms:+} ms"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_is_off_only_by_more_than_the_question_took() {
+        assert_eq!(clock_text(-3, 3), "none");
+        assert_eq!(clock_text(-1200, 3), "-1200 ms");
+        assert_eq!(clock_text(40, 3), "+40 ms");
+    }
+}

@@ -1,0 +1,276 @@
+//! `chronik config describe|set|unset`: settings that a cluster keeps, of a topic, one broker, all
+//! brokers or a group.
+//!
+//! A cluster keeps every setting that Kafka has, also those that do nothing here: both say so.
+
+use chronik_client::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_settings::{Scope, Setting, broker_setting_effect, without_effect};
+use chronik_types::NodeId;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use serde_json::json;
+
+use super::super::output::{self, Output, table};
+use super::super::topic::parse_config;
+use super::super::{Outcome, cluster};
+
+pub(super) fn describe_command() -> Command {
+    let flag = |name: &'static str, help: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .action(ArgAction::SetTrue)
+            .help(help)
+    };
+    with_target(Command::new("describe").about(
+        "Show the settings of a topic, broker, cluster or group, and the source of each value",
+    ))
+    .arg(flag(
+        "all",
+        "Include settings that have their default value",
+    ))
+    .arg(flag("json", "Print one line of JSON instead of a table"))
+    .arg(cluster::bootstrap())
+}
+
+pub(super) fn set_command() -> Command {
+    with_target(
+        Command::new("set").about("Set dynamic settings; either all changes are applied or none"),
+    )
+    .after_help("Example: chronik config set --topic orders retention.ms=86400000")
+    .arg(
+        Arg::new("change")
+            .value_name("NAME=VALUE")
+            .num_args(1..)
+            .required(true)
+            .value_parser(parse_config)
+            .help("Settings and their new values"),
+    )
+    .arg(output::json_flag())
+    .arg(cluster::bootstrap())
+}
+
+pub(super) fn unset_command() -> Command {
+    with_target(Command::new("unset").about("Remove dynamic settings, reverting to the defaults"))
+        .arg(
+            Arg::new("change")
+                .value_name("NAME")
+                .num_args(1..)
+                .required(true)
+                .help("Settings to remove"),
+        )
+        .arg(output::json_flag())
+        .arg(cluster::bootstrap())
+}
+
+fn with_target(command: Command) -> Command {
+    let option = |name: &'static str, value: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name(value).help(help)
+    };
+    command
+        .arg(option("topic", "TOPIC", "Settings of this topic"))
+        .arg(
+            option("broker", "ID", "Settings of this broker")
+                .value_parser(value_parser!(i32).range(0..)),
+        )
+        .arg(
+            Arg::new("cluster")
+                .long("cluster")
+                .action(ArgAction::SetTrue)
+                .help("Cluster-wide broker defaults; per-broker settings override them"),
+        )
+        .arg(option("group", "GROUP", "Settings of this group"))
+        .group(
+            ArgGroup::new("target")
+                .args(["topic", "broker", "cluster", "group"])
+                .required(true),
+        )
+}
+
+fn target(args: &ArgMatches) -> ConfigTarget {
+    let text = |name: &str| args.get_one::<String>(name).cloned();
+    match (text("topic"), args.get_one::<i32>("broker"), text("group")) {
+        (Some(topic), ..) => ConfigTarget::Topic(topic),
+        (None, Some(node), _) => ConfigTarget::Broker(NodeId::new(*node)),
+        (None, None, Some(group)) => ConfigTarget::Group(group),
+        (None, None, None) => ConfigTarget::Cluster,
+    }
+}
+
+fn scope(target: &ConfigTarget) -> Scope {
+    match target {
+        ConfigTarget::Topic(_) => Scope::Topic,
+        ConfigTarget::Broker(_) | ConfigTarget::Cluster => Scope::Broker,
+        ConfigTarget::Group(_) => Scope::Group,
+    }
+}
+
+pub(super) async fn describe(args: &ArgMatches) -> Outcome {
+    let target = target(args);
+    let scope = scope(&target);
+    let client = cluster::connect(args).await?;
+    let mut entries = match client.describe_configs(&target).await {
+        Ok(entries) => entries,
+        Err(error) => return Err(cluster::explain_existing(&client, &error).await),
+    };
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    if !args.get_flag("all") {
+        entries.retain(|entry| entry.source != ConfigSource::Default);
+    }
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        let entries: Vec<_> = entries.iter().map(|entry| to_json(scope, entry)).collect();
+        out.json(&entries)?;
+    } else if entries.is_empty() {
+        out.line(&format!(
+            "nothing is set for {target}; --all shows the defaults"
+        ))?;
+    } else {
+        let rows = entries.into_iter().map(|entry| row(scope, entry));
+        out.line(&table(
+            &["NAME", "VALUE", "SOURCE", "EFFECT OF A CHANGE"],
+            &[],
+            rows,
+        ))?;
+    }
+    out.flush()
+}
+
+fn to_json(scope: Scope, entry: &ConfigEntry) -> serde_json::Value {
+    json!({
+        "name": entry.name,
+        "value": entry.value,
+        "source": entry.source.name(),
+        "read_only": entry.read_only,
+        "sensitive": entry.sensitive,
+        "no_effect": without_effect(scope, &entry.name),
+    })
+}
+
+fn row(scope: Scope, entry: ConfigEntry) -> Vec<String> {
+    let value = match entry.value {
+        _ if entry.sensitive => "(hidden)".to_owned(),
+        Some(value) => value,
+        None => String::new(),
+    };
+    let changes = match without_effect(scope, &entry.name) {
+        Some(why) => format!("no effect: {why}"),
+        None if entry.read_only => "after restart".to_owned(),
+        None => "immediate".to_owned(),
+    };
+    vec![entry.name, value, entry.source.name().to_owned(), changes]
+}
+
+pub(super) async fn set(args: &ArgMatches) -> Outcome {
+    let given = args.get_many::<(String, String)>("change");
+    let changes = given.into_iter().flatten().cloned();
+    let changes = changes.map(|(name, value)| ConfigChange::Set(name, value));
+    alter(args, changes.collect()).await
+}
+
+pub(super) async fn unset(args: &ArgMatches) -> Outcome {
+    let given = args.get_many::<String>("change").into_iter().flatten();
+    alter(args, given.cloned().map(ConfigChange::Delete).collect()).await
+}
+
+async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
+    let target = target(args);
+    let client = cluster::connect(args).await?;
+    if let Err(error) = client.alter_configs(&target, &changes).await {
+        return Err(cluster::explain_existing(&client, &error).await);
+    }
+    let changed = changes.iter().map(|change| {
+        let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
+        name
+    });
+    let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
+    let text = format!("updated the settings of {target}");
+    output::result_with_warnings(args, json, &text, &remarks(scope(&target), &changes))
+}
+
+/// A line for each value that was set and does nothing.
+pub(crate) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<String> {
+    let set = changes.iter().filter_map(|change| match change {
+        ConfigChange::Set(name, _) => Some(name),
+        ConfigChange::Delete(_) => None,
+    });
+    let remark = |name: &String| {
+        let why = match scope {
+            Scope::Broker if is_nodes_own(name) => Some(
+                "this is a static setting; set it in the node's configuration and restart the node"
+                    .to_owned(),
+            ),
+            Scope::Broker | Scope::Topic | Scope::Group => without_effect(scope, name),
+        };
+        why.map(|why| format!("{name}: no effect: {why}"))
+    };
+    set.filter_map(remark).collect()
+}
+
+/// Whether a setting is Chronik's alone, which no cluster keeps for its nodes.
+fn is_nodes_own(name: &str) -> bool {
+    Setting::by_name(name).is_some() && broker_setting_effect(name).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_does_nothing_is_confirmed_with_the_reason() {
+        let set = |name: &str| ConfigChange::Set(name.to_owned(), "4".to_owned());
+        let brokers = [
+            set("num.io.threads"),
+            set("log.retention.ms"),
+            set("chronik.memory.budget.bytes"),
+            set("num.io.thread"),
+            ConfigChange::Delete("background.threads".to_owned()),
+        ];
+        let mut told = remarks(Scope::Broker, &brokers);
+        told.extend(remarks(
+            Scope::Topic,
+            &[set("flush.ms"), set("retention.ms")],
+        ));
+        told.extend(remarks(Scope::Group, &[set("consumer.session.timeout.ms")]));
+        expect_test::expect![[r#"
+            num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
+            chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
+            num.io.thread: no effect: unknown setting; did you mean num.io.threads?
+            flush.ms: no effect: flushing (fsync) is controlled by chronik.durability
+            consumer.session.timeout.ms: no effect: only the classic group protocol is supported so far"#]]
+        .assert_eq(&told.join("\n"));
+    }
+
+    #[test]
+    fn the_column_of_changes_says_what_does_nothing() {
+        let changes = |name: &str, read_only| {
+            let entry = ConfigEntry {
+                name: name.to_owned(),
+                value: Some("4".to_owned()),
+                source: ConfigSource::Cluster,
+                read_only,
+                sensitive: false,
+            };
+            row(Scope::Broker, entry).pop()
+        };
+        let why = "no effect: all work shares one thread pool with a thread per CPU core";
+        assert_eq!(changes("num.io.threads", false).as_deref(), Some(why));
+        let at = |name, read_only| changes(name, read_only).unwrap_or_default();
+        assert_eq!(at("log.retention.ms", false), "immediate");
+        assert_eq!(at("node.id", true), "after restart");
+    }
+
+    #[test]
+    fn exactly_one_target_is_named() {
+        let parse = |args: &[&str]| describe_command().try_get_matches_from(args);
+        assert!(parse(&["describe"]).is_err());
+        assert!(parse(&["describe", "--topic", "t", "--cluster"]).is_err());
+        let broker = parse(&["describe", "--broker", "2"]).unwrap();
+        assert_eq!(target(&broker), ConfigTarget::Broker(NodeId::new(2)));
+        let all = parse(&["describe", "--cluster"]).unwrap();
+        assert_eq!(target(&all), ConfigTarget::Cluster);
+        assert!(
+            set_command()
+                .try_get_matches_from(["set", "--cluster", "a"])
+                .is_err()
+        );
+    }
+}

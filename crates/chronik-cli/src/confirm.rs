@@ -1,0 +1,30 @@
+//! The confirmation of a command that cannot be undone.
+
+use std::io::{self, IsTerminal as _};
+
+use chronik_io::ExitCode;
+use clap::Arg;
+
+use super::load_test::flag;
+use super::output::note;
+use super::{Failure, Outcome};
+
+pub(crate) fn yes_flag() -> Arg {
+    flag("yes", "Do not ask for confirmation")
+}
+
+/// Shows the plan, and returns if the operator accepts it. `verb` names the action in the prompt.
+pub(crate) fn confirm(plan: &str, verb: &str) -> Outcome {
+    note(plan);
+    if !io::stdin().is_terminal() {
+        let text =
+            "nothing was changed: standard input is not a terminal, so pass --yes to confirm";
+        return Err(Failure::new(ExitCode::Usage, text));
+    }
+    note(&format!("This cannot be undone. Type \"yes\" to {verb}:"));
+    let mut answer = String::new();
+    if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
+        return Err(Failure::new(ExitCode::Failure, "nothing was changed"));
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Where a command connects, and how it encrypts and logs in.
+//!
+//! Settings come in layers, of which a later one overrides an earlier one: the default profile; the
+//! profile, client.properties and settings that variables name; and the same three from flags.
+//! The default profile applies only to its own brokers, so its credentials never go to another cluster.
+
+pub(crate) mod advice;
+mod client_properties;
+pub(crate) mod profiles;
+pub(crate) mod sasl;
+pub(crate) mod secret;
+pub(crate) mod settings;
+mod tls;
+
+use chronik_client::{Client, ClientError, ClientOptions, Security};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+use super::Failure;
+use profiles::Profiles;
+pub(crate) use settings::has_variable;
+use settings::{BOOTSTRAP, COMMAND_CONFIG, Settings};
+
+/// The heading of the connection options in `--help`.
+pub(crate) const HEADING: &str = "Connection options";
+
+/// A cluster, and the security settings of its listener.
+pub(crate) struct Target {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) security: Security,
+}
+
+impl Target {
+    /// Reads the settings, and prompts for a password if none is given. `fallback` supplies the
+    /// addresses if no layer has any.
+    pub(crate) fn resolve(
+        args: &ArgMatches,
+        fallback: impl FnOnce() -> Result<Vec<String>, Failure>,
+    ) -> Result<Self, Failure> {
+        let settings = layered(args)?;
+        let mut addresses = settings.addresses();
+        if addresses.is_empty() {
+            addresses = fallback()?;
+        }
+        let protocol = settings.protocol()?;
+        let security = Security {
+            tls: protocol
+                .has_tls()
+                .then(|| tls::config(&settings))
+                .transpose()?,
+            sasl: protocol
+                .has_sasl()
+                .then(|| sasl::login(&settings))
+                .transpose()?,
+        };
+        Ok(Self {
+            addresses,
+            security,
+        })
+    }
+
+    /// Connects through the first address that responds.
+    pub(crate) async fn connect(&self, mut options: ClientOptions) -> Result<Client, ClientError> {
+        options.connection.security = self.security.clone();
+        let connection = options.connection.clone();
+        match Client::connect_with(&self.addresses, options).await {
+            Ok(client) => Ok(client),
+            Err(error) => Err(Box::pin(error.diagnose(&connection)).await),
+        }
+    }
+}
+
+/// Adds the connection options to every command that has `--bootstrap`.
+pub(crate) fn with_options(command: Command) -> Command {
+    let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
+    if !has(BOOTSTRAP) || has(COMMAND_CONFIG) {
+        return command.mut_subcommands(with_options);
+    }
+    let profile = Arg::new("profile")
+        .long("profile")
+        .value_name("NAME")
+        .env("CHRONIK_PROFILE")
+        .help("Connect with the settings that `chronik profile set` saved under this name");
+    let options = std::iter::once(profile).chain(settings::options());
+    command
+        .args(options.map(|option| option.help_heading(HEADING)))
+        .mut_subcommands(with_options)
+}
+
+fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
+    let profile = args.get_one::<String>("profile");
+    let profile = profile.filter(|name| !name.is_empty());
+    let mut settings = Settings::default();
+    for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {
+        if let Some(name) = profile.filter(|_| args.value_source("profile") == Some(source)) {
+            settings.overlay(complete(Profiles::load()?.get(name)?)?);
+        }
+        settings.overlay(with_properties(Settings::given(args, source)?)?);
+    }
+    let has_node_file = args.try_contains_id("config").unwrap_or(false);
+    if profile.is_some() || has_node_file || settings.get(COMMAND_CONFIG).is_some() {
+        return Ok(settings);
+    }
+    let Some(default) = Profiles::load()?.default_profile() else {
+        return Ok(settings);
+    };
+    let mut default = complete(default)?;
+    let (named, own) = (settings.addresses(), default.addresses());
+    let is_own = !named.is_empty() && named.iter().all(|address| own.contains(address));
+    if settings.get(BOOTSTRAP).is_some() && !is_own {
+        return Ok(settings);
+    }
+    default.overlay(settings);
+    Ok(default)
+}
+
+/// A profile describes a whole connection: it does not inherit TLS or a login from an earlier layer.
+fn complete(profile: Settings) -> Result<Settings, Failure> {
+    with_properties(profile)?.with_explicit_protocol()
+}
+
+/// The settings on top of the client.properties that they name.
+fn with_properties(settings: Settings) -> Result<Settings, Failure> {
+    let Some(path) = settings.get(COMMAND_CONFIG) else {
+        return Ok(settings);
+    };
+    let mut file = client_properties::read(path)?;
+    file.overlay(settings);
+    Ok(file)
+}

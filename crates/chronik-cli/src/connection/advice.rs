@@ -1,0 +1,160 @@
+//! What to change after a failed TLS handshake, a failed login or a denied request.
+
+use chronik_client::{ClientError, SecurityError};
+use chronik_protocol::ApiKey;
+use chronik_types::ErrorCode;
+
+/// The error with advice, if it concerns security.
+pub(crate) fn explain(error: &ClientError) -> Option<String> {
+    match error.root() {
+        root @ ClientError::Security { error, .. } => Some(format!("{root}: {}", remedy(error))),
+        ClientError::Refused {
+            api, subject, code, ..
+        } => Some(format!("{} ({code})", refusal(*api, subject, *code)?)),
+        _ => None,
+    }
+}
+
+fn remedy(error: &SecurityError) -> &'static str {
+    match error {
+        SecurityError::TlsRequired => {
+            "pass --tls-ca FILE (or --tls for a public CA), --profile NAME or --command-config FILE"
+        }
+        SecurityError::TlsNotEnabled => "connect to its TLS port, or remove the TLS options",
+        SecurityError::UntrustedCertificate => "pass the cluster's CA with --tls-ca FILE",
+        SecurityError::WrongHostName(_) => {
+            "connect by a name in the certificate, or issue one for the broker's advertised host"
+        }
+        SecurityError::InvalidCertificate(_) => {
+            "replace that certificate, or correct this machine's clock"
+        }
+        SecurityError::ClientCertificateRequired => "pass --tls-cert FILE and --tls-key FILE",
+        SecurityError::ClientCertificateRejected(_) => {
+            "pass --tls-cert FILE with an unexpired certificate from a CA that the broker trusts"
+        }
+        SecurityError::Tls(_) => {
+            "check that the port has TLS 1.2 or 1.3, and whether it requires --tls-cert FILE"
+        }
+        SecurityError::SaslRequired(_) => {
+            "pass --sasl-username NAME (or --sasl-token-file FILE), --profile NAME or --command-config FILE"
+        }
+        SecurityError::SaslNotEnabled => "connect to its SASL port, or remove the SASL options",
+        SecurityError::MechanismNotEnabled { .. } => "choose one with --sasl-mechanism",
+        SecurityError::LoginRejected { user: Some(_), .. } => {
+            "check the user name, the password and --sasl-mechanism"
+        }
+        SecurityError::LoginRejected { user: None, .. } => {
+            "check the token's expiry, issuer and audience"
+        }
+        SecurityError::InvalidServerSignature | SecurityError::Sasl(_) => {
+            "check that the address belongs to your cluster"
+        }
+    }
+}
+
+fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
+    let (kind, operation) = match code {
+        ErrorCode::TopicAuthorizationFailed => ("topic", topic_operation(api)),
+        ErrorCode::GroupAuthorizationFailed => ("group", group_operation(api)),
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            let operation = match api {
+                ApiKey::FindCoordinator | ApiKey::DescribeTransactions => "describe",
+                _ => "write",
+            };
+            let resource = format!("transactional id {subject}");
+            return Some(missing(
+                operation,
+                &resource,
+                &format!("--transactional-id {subject}"),
+            ));
+        }
+        // The right to write to any topic includes the right to get a producer id.
+        ErrorCode::ClusterAuthorizationFailed if api == ApiKey::InitProducerId => {
+            return Some(missing("write", "any topic", "--topic TOPIC"));
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            return Some(missing(cluster_operation(api), "the cluster", "--cluster"));
+        }
+        ErrorCode::DelegationTokenAuthorizationFailed => {
+            let flag = "--user-principal User:OWNER";
+            return Some(missing("create-tokens", "the token's owner", flag));
+        }
+        _ => return disabled(code).map(str::to_owned),
+    };
+    let topic = subject.rsplit_once('-').map_or(subject, |(topic, _)| topic);
+    let name = match api {
+        // These name a partition.
+        ApiKey::Produce | ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::DeleteRecords => topic,
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch if kind == "topic" => topic,
+        ApiKey::OffsetCommit => "",
+        _ => subject,
+    };
+    let (resource, name) = match name {
+        "" => (format!("the {kind}"), "NAME"),
+        name => (format!("{kind} {name}"), name),
+    };
+    Some(missing(operation, &resource, &format!("--{kind} {name}")))
+}
+
+/// A shell refuses the placeholder, so a pasted command cannot grant the right to a user of that name.
+fn missing(operation: &str, resource: &str, flag: &str) -> String {
+    format!(
+        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal User:<USER> --operation {operation} {flag}`"
+    )
+}
+
+fn disabled(code: ErrorCode) -> Option<&'static str> {
+    match code {
+        ErrorCode::SecurityDisabled => Some(
+            "the cluster has no authorizer: set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node",
+        ),
+        ErrorCode::DelegationTokenAuthDisabled => Some(
+            "delegation tokens are disabled: set the same delegation.token.secret.key on every node",
+        ),
+        ErrorCode::DelegationTokenRequestNotAllowed => Some(
+            "managing delegation tokens needs a login with a password, an OAuth token or a client certificate",
+        ),
+        _ => None,
+    }
+}
+
+fn topic_operation(api: ApiKey) -> &'static str {
+    match api {
+        ApiKey::Produce => "write",
+        ApiKey::Fetch | ApiKey::OffsetCommit | ApiKey::DescribeProducers => "read",
+        ApiKey::CreateTopics => "create",
+        ApiKey::DeleteTopics | ApiKey::DeleteRecords => "delete",
+        ApiKey::CreatePartitions => "alter",
+        ApiKey::DescribeConfigs => "describe-configs",
+        ApiKey::IncrementalAlterConfigs => "alter-configs",
+        _ => "describe",
+    }
+}
+
+fn group_operation(api: ApiKey) -> &'static str {
+    match api {
+        ApiKey::JoinGroup
+        | ApiKey::SyncGroup
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::OffsetCommit => "read",
+        ApiKey::DeleteGroups => "delete",
+        ApiKey::DescribeConfigs => "describe-configs",
+        ApiKey::IncrementalAlterConfigs => "alter-configs",
+        _ => "describe",
+    }
+}
+
+fn cluster_operation(api: ApiKey) -> &'static str {
+    match api {
+        ApiKey::DescribeConfigs | ApiKey::DescribeClientQuotas => "describe-configs",
+        ApiKey::IncrementalAlterConfigs | ApiKey::AlterClientQuotas => "alter-configs",
+        api if ["Describe", "List"]
+            .iter()
+            .any(|verb| api.to_string().starts_with(verb)) =>
+        {
+            "describe"
+        }
+        _ => "alter",
+    }
+}

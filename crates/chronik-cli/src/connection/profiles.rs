@@ -1,0 +1,110 @@
+//! The file of named connection settings. Only its owner can read it, and a write replaces it whole.
+//!
+//! ```toml
+//! default = "prod"
+//!
+//! [profiles.prod]
+//! bootstrap = "kafka1:9092,kafka2:9092"
+//! sasl-username = "alice"
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::super::load_test::{failure, usage};
+use super::super::output::note;
+use super::super::{Failure, Outcome};
+use super::settings::Settings;
+
+/// The content of the file.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Profiles {
+    /// The profile of commands that name none.
+    pub(crate) default: Option<String>,
+    #[serde(default)]
+    pub(crate) profiles: BTreeMap<String, Settings>,
+}
+
+impl Profiles {
+    /// `None` for a process without a home directory.
+    fn path() -> Option<PathBuf> {
+        let directory = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let config = directory("XDG_CONFIG_HOME").map(PathBuf::from);
+        let config = config.or_else(|| Some(Path::new(&directory("HOME")?).join(".config")))?;
+        Some(config.join("chronik/profiles.toml"))
+    }
+
+    pub(crate) fn load() -> Result<Self, Failure> {
+        // A service account often has a home directory that it cannot enter.
+        let Some(path) = Self::path().filter(|path| path.exists()) else {
+            return Ok(Self::default());
+        };
+        let invalid = |reason: String| usage(format!("{}: {reason}", path.display()));
+        let text = fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+        // The parser's message would quote the line, which may hold a password.
+        let file: Self = toml::from_str(&text).map_err(|error| {
+            let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];
+            let line = before.split(|byte| *byte == b'\n').count();
+            invalid(format!(
+                "line {line} is invalid; values are strings in quotes"
+            ))
+        })?;
+        if let Some(name) = file.profiles.values().find_map(Settings::unknown_name) {
+            return Err(invalid(format!("{name} is not a connection setting")));
+        }
+        let is_shared = fs::metadata(&path).is_ok_and(|m| m.permissions().mode() & 0o077 != 0);
+        if is_shared && file.profiles.values().any(Settings::has_secret) {
+            let path = path.display();
+            note(&format!(
+                "chronik: warning: other users can read the passwords in {path}: run `chmod 600 {path}`"
+            ));
+        }
+        Ok(file)
+    }
+
+    pub(crate) fn save(&self) -> Outcome {
+        let path = Self::path();
+        let path = path.ok_or_else(|| usage("profiles need HOME or XDG_CONFIG_HOME to be set"))?;
+        let text = toml::to_string(self).expect("tables of strings are valid TOML");
+        replace(&path, &text)
+            .map_err(|error| failure(format!("cannot write {}: {error}", path.display())))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<Settings, Failure> {
+        self.profiles.get(name).cloned().ok_or_else(|| {
+            usage(format!(
+                "profile {name} does not exist: `chronik profile list` lists the profiles"
+            ))
+        })
+    }
+
+    pub(super) fn default_profile(mut self) -> Option<Settings> {
+        self.profiles.remove(&self.default?)
+    }
+}
+
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let directory = path.parent().ok_or(ErrorKind::InvalidInput)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)?;
+    let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary)?;
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all());
+    written
+        .and_then(|()| fs::rename(&temporary, path))
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))
+}

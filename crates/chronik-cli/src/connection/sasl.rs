@@ -1,0 +1,71 @@
+//! Turns the connection settings into a SASL login.
+
+use chronik_client::{Sasl, ScramMechanism, Secret};
+
+use super::super::Failure;
+use super::super::load_test::usage;
+use super::super::output::printable;
+use super::secret;
+use super::settings::{
+    DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings, TOKEN, TOKEN_FILE, USERNAME,
+};
+
+const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER";
+
+pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
+    let default = match settings.get(TOKEN).or_else(|| settings.get(TOKEN_FILE)) {
+        Some(_) => "OAUTHBEARER",
+        None => ScramMechanism::Sha512.name(),
+    };
+    let mechanism = settings.get(MECHANISM).unwrap_or(default).to_uppercase();
+    let is_delegation_token = settings.is_on(DELEGATION);
+    if let Some(mechanism) = ScramMechanism::parse(&mechanism) {
+        let (user, password) = credentials(settings)?;
+        return Ok(Sasl::Scram {
+            mechanism,
+            user,
+            password,
+            is_delegation_token,
+        });
+    }
+    let is_exposed = settings.get(PROTOCOL).is_none() && !settings.protocol()?.has_tls();
+    match mechanism.as_str() {
+        _ if is_delegation_token => Err(usage(
+            "a delegation token needs SCRAM-SHA-256 or SCRAM-SHA-512",
+        )),
+        "PLAIN" | "OAUTHBEARER" if is_exposed => Err(usage(format!(
+            "{mechanism} without TLS sends the secret unencrypted: pass --tls or --tls-ca FILE, or confirm with --security-protocol SASL_PLAINTEXT"
+        ))),
+        "PLAIN" => credentials(settings).map(|(user, password)| Sasl::Plain { user, password }),
+        "OAUTHBEARER" => match secret::from_settings(settings, TOKEN, TOKEN_FILE)? {
+            Some(token) => Ok(Sasl::OAuthBearer {
+                token: Secret::new(token.expose().trim()),
+            }),
+            None => Err(usage(
+                "OAUTHBEARER needs an access token, which this command does not fetch itself: pass --sasl-token-file FILE or set CHRONIK_SASL_TOKEN",
+            )),
+        },
+        "GSSAPI" => Err(usage(format!(
+            "Kerberos (GSSAPI) is not supported: {MECHANISMS}"
+        ))),
+        other => Err(usage(format!(
+            "unknown SASL mechanism {other}: {MECHANISMS}"
+        ))),
+    }
+}
+
+/// The user name and the password, for which it prompts if necessary.
+pub(crate) fn credentials(settings: &Settings) -> Result<(String, Secret), Failure> {
+    let user = settings.get(USERNAME);
+    let user = user.ok_or_else(|| usage("a SASL login needs --sasl-username NAME"))?;
+    let password = match secret::from_settings(settings, PASSWORD, PASSWORD_FILE)? {
+        Some(password) => Some(password),
+        None => secret::prompt(&format!("Password of {}: ", printable(user)))?,
+    };
+    let password = password.ok_or_else(|| {
+        usage(format!(
+            "no password for {user}: pass --sasl-password-file FILE or set CHRONIK_SASL_PASSWORD"
+        ))
+    })?;
+    Ok((user.to_owned(), password))
+}

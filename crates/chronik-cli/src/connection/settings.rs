@@ -1,0 +1,305 @@
+//! The connection settings of one layer, by the names of their flags, and how layers combine.
+
+use std::collections::BTreeMap;
+
+use chronik_types::SecurityProtocol;
+use clap::builder::FalseyValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use serde::{Deserialize, Serialize};
+
+use super::super::Failure;
+use super::super::load_test::usage;
+
+pub(super) const BOOTSTRAP: &str = "bootstrap";
+pub(super) const COMMAND_CONFIG: &str = "command-config";
+pub(super) const PROTOCOL: &str = "security-protocol";
+pub(super) const TLS: &str = "tls";
+pub(super) const CA: &str = "tls-ca";
+pub(super) const CA_PEM: &str = "tls-ca-pem";
+pub(super) const CA_PASSWORD: &str = "tls-ca-password";
+pub(super) const CERT: &str = "tls-cert";
+pub(super) const CERT_PEM: &str = "tls-cert-pem";
+pub(super) const KEY: &str = "tls-key";
+pub(super) const KEY_PEM: &str = "tls-key-pem";
+pub(super) const KEY_PASSWORD: &str = "tls-key-password";
+pub(super) const KEY_PASSWORD_FILE: &str = "tls-key-password-file";
+pub(super) const STORE_PASSWORD: &str = "tls-keystore-password";
+pub(super) const TLS_VERSIONS: &str = "tls-versions";
+pub(super) const CIPHER_SUITES: &str = "tls-cipher-suites";
+pub(super) const ANY_HOST: &str = "tls-no-hostname-check";
+pub(super) const MECHANISM: &str = "sasl-mechanism";
+pub(crate) const USERNAME: &str = "sasl-username";
+pub(crate) const PASSWORD: &str = "sasl-password";
+pub(super) const PASSWORD_FILE: &str = "sasl-password-file";
+pub(super) const TOKEN: &str = "sasl-token";
+pub(super) const TOKEN_FILE: &str = "sasl-token-file";
+pub(super) const DELEGATION: &str = "sasl-delegation-token";
+
+/// Two ways to give one thing: a file, or its content.
+const ALTERNATIVES: [[&str; 2]; 6] = [
+    [CA, CA_PEM],
+    [CERT, CERT_PEM],
+    [KEY, KEY_PEM],
+    [KEY_PASSWORD_FILE, KEY_PASSWORD],
+    [PASSWORD_FILE, PASSWORD],
+    [TOKEN_FILE, TOKEN],
+];
+
+enum Kind {
+    /// A flag with a value, and the value's name.
+    Text(&'static str),
+    File,
+    Switch,
+    /// Has no flag, because other users can read a command line.
+    Secret,
+}
+
+/// Name, variable, kind and help of each setting but `--bootstrap` and those that only a
+/// client.properties has.
+#[rustfmt::skip]
+const TABLE: [(&str, &str, Kind, &str); 17] = [
+    (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or librdkafka"),
+    (PROTOCOL, "CHRONIK_SECURITY_PROTOCOL", Kind::Text("PROTOCOL"), "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL [default: as the TLS and SASL options imply]"),
+    (TLS, "CHRONIK_TLS", Kind::Switch, "Use TLS; without --tls-ca, trust the system's certificate authorities"),
+    (CA, "CHRONIK_TLS_CA", Kind::File, "Use TLS and trust these certificate authorities, in PEM or PKCS#12"),
+    (CA_PASSWORD, "CHRONIK_TLS_CA_PASSWORD", Kind::Secret, ""),
+    (CERT, "CHRONIK_TLS_CERT", Kind::File, "Client certificate for mutual TLS: PEM, or a PKCS#12 key store"),
+    (KEY, "CHRONIK_TLS_KEY", Kind::File, "Private key of --tls-cert in PEM, if that file does not contain it"),
+    (KEY_PASSWORD, "CHRONIK_TLS_KEY_PASSWORD", Kind::Secret, ""),
+    (KEY_PASSWORD_FILE, "CHRONIK_TLS_KEY_PASSWORD_FILE", Kind::File, "File with the password of the private key or key store"),
+    (ANY_HOST, "CHRONIK_TLS_NO_HOSTNAME_CHECK", Kind::Switch, "Accept a trusted certificate that was issued for another host name"),
+    (MECHANISM, "CHRONIK_SASL_MECHANISM", Kind::Text("MECHANISM"), "SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER [default: SCRAM-SHA-512, or OAUTHBEARER with a token]"),
+    (USERNAME, "CHRONIK_SASL_USERNAME", Kind::Text("NAME"), "Log in as this user; the password comes from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
+    (PASSWORD, "CHRONIK_SASL_PASSWORD", Kind::Secret, ""),
+    (PASSWORD_FILE, "CHRONIK_SASL_PASSWORD_FILE", Kind::File, "File with the password of --sasl-username"),
+    (TOKEN, "CHRONIK_SASL_TOKEN", Kind::Secret, ""),
+    (TOKEN_FILE, "CHRONIK_SASL_TOKEN_FILE", Kind::File, "Log in with the OAuth access token in this file"),
+    (DELEGATION, "CHRONIK_SASL_DELEGATION_TOKEN", Kind::Switch, "The user name and password are the id and HMAC of a delegation token"),
+];
+
+/// The flags of the settings.
+pub(crate) fn options() -> impl Iterator<Item = Arg> {
+    TABLE.iter().filter_map(|(name, variable, kind, help)| {
+        let arg = Arg::new(*name).long(*name).env(*variable).help(*help);
+        match kind {
+            Kind::Text(value) => Some(arg.value_name(*value)),
+            Kind::File => Some(arg.value_name("FILE").value_hint(ValueHint::FilePath)),
+            Kind::Switch => {
+                let switch = arg.action(ArgAction::SetTrue);
+                Some(switch.value_parser(FalseyValueParser::new()))
+            }
+            Kind::Secret => None,
+        }
+    })
+}
+
+/// Whether this variable is that of a connection setting.
+pub(crate) fn has_variable(name: &str) -> bool {
+    TABLE.iter().any(|(_, variable, ..)| *variable == name)
+}
+
+/// Values by name. It has no `Debug`, because some are secret.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Settings(BTreeMap<String, String>);
+
+impl Settings {
+    /// The settings in the flags, or those in the variables. An empty value is none.
+    pub(crate) fn given(args: &ArgMatches, source: ValueSource) -> Result<Self, Failure> {
+        let is_given = |name: &str| args.value_source(name) == Some(source);
+        let mut settings = Self::default();
+        if is_given(BOOTSTRAP) {
+            let addresses = args.get_many::<String>(BOOTSTRAP).into_iter().flatten();
+            settings.set(BOOTSTRAP, &addresses.cloned().collect::<Vec<_>>().join(","));
+        }
+        for (name, variable, kind, _) in &TABLE {
+            let value = match kind {
+                Kind::Secret if source == ValueSource::EnvVariable => {
+                    super::secret::from_variable(variable)?
+                }
+                Kind::Switch if is_given(name) => args.get_flag(name).then(|| "true".to_owned()),
+                Kind::Text(_) | Kind::File if is_given(name) => args.get_one(name).cloned(),
+                _ => None,
+            };
+            if let Some(value) = value.filter(|value| !value.is_empty()) {
+                settings.set(name, &value);
+            }
+        }
+        settings.protocol()?;
+        Ok(settings)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        self.get(name) == Some("true")
+    }
+
+    /// Sets a value, which replaces the other way of giving it.
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
+        let pair = ALTERNATIVES.iter().find(|pair| pair.contains(&name));
+        self.remove(pair.map_or(&[], |pair| pair.as_slice()));
+        self.0.insert(name.to_owned(), value.to_owned());
+    }
+
+    fn remove(&mut self, names: &[&str]) {
+        self.0.retain(|name, _| !names.contains(&name.as_str()));
+    }
+
+    fn has_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.0.contains_key(*name))
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let addresses = self.get(BOOTSTRAP).unwrap_or_default().split(',');
+        let addresses = addresses.map(without_listener_name);
+        addresses.filter(|address| !address.is_empty()).collect()
+    }
+
+    /// The protocol that is set, or else the one that the other settings imply.
+    pub(crate) fn protocol(&self) -> Result<SecurityProtocol, Failure> {
+        let Some(name) = self.get(PROTOCOL) else {
+            return Ok(self.extend(SecurityProtocol::Plaintext));
+        };
+        SecurityProtocol::parse(name).ok_or_else(|| {
+            usage(format!(
+                "unknown security protocol {name}: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
+            ))
+        })
+    }
+
+    /// Adds TLS and SASL to a protocol as far as these settings imply them.
+    fn extend(&self, protocol: SecurityProtocol) -> SecurityProtocol {
+        let tls = [CA, CA_PEM, CERT, CERT_PEM, KEY, KEY_PEM];
+        let has_tls = self.has_any(&tls) || self.is_on(TLS) || self.is_on(ANY_HOST);
+        let has_sasl = self.has_any(&[MECHANISM, USERNAME, PASSWORD_FILE, TOKEN, TOKEN_FILE]);
+        match (
+            has_tls || protocol.has_tls(),
+            has_sasl || protocol.has_sasl(),
+        ) {
+            (false, false) => SecurityProtocol::Plaintext,
+            (true, false) => SecurityProtocol::Ssl,
+            (false, true) => SecurityProtocol::SaslPlaintext,
+            (true, true) => SecurityProtocol::SaslSsl,
+        }
+    }
+
+    pub(super) fn with_explicit_protocol(mut self) -> Result<Self, Failure> {
+        self.set(PROTOCOL, self.protocol()?.name());
+        Ok(self)
+    }
+
+    /// Applies a later layer. Another identity in it discards the credentials of the earlier one.
+    pub(crate) fn overlay(&mut self, later: Self) {
+        if let Some(protocol) = self.get(PROTOCOL).and_then(SecurityProtocol::parse) {
+            self.set(PROTOCOL, later.extend(protocol).name());
+        }
+        let user = later.get(USERNAME);
+        if user.is_some() && self.has_any(&[TOKEN, TOKEN_FILE]) {
+            self.remove(&[TOKEN, TOKEN_FILE, MECHANISM]);
+        }
+        if user.is_some() && self.get(USERNAME).is_some_and(|own| Some(own) != user) {
+            self.remove(&[PASSWORD, PASSWORD_FILE, DELEGATION]);
+        }
+        if later.has_any(&[TOKEN, TOKEN_FILE]) {
+            self.remove(&[USERNAME, MECHANISM]);
+        }
+        if later.has_any(&[CERT, CERT_PEM]) && self.has_any(&[CERT, CERT_PEM]) {
+            self.remove(&[
+                KEY,
+                KEY_PEM,
+                KEY_PASSWORD,
+                KEY_PASSWORD_FILE,
+                STORE_PASSWORD,
+            ]);
+        }
+        for (name, value) in &later.0 {
+            self.set(name, value);
+        }
+    }
+
+    /// Makes the paths independent of the working directory.
+    pub(crate) fn make_paths_absolute(&mut self) {
+        let files = TABLE.iter().filter(|row| matches!(row.2, Kind::File));
+        for (name, ..) in files {
+            if let Some(Ok(path)) = self.get(name).map(std::path::absolute) {
+                self.set(name, &path.to_string_lossy());
+            }
+        }
+    }
+
+    /// The first name that is not a setting of a profile.
+    pub(super) fn unknown_name(&self) -> Option<&str> {
+        let mut names = self.0.keys().map(String::as_str);
+        names.find(|name| *name != BOOTSTRAP && TABLE.iter().all(|row| row.0 != *name))
+    }
+
+    pub(super) fn has_secret(&self) -> bool {
+        self.0.keys().any(|name| is_secret(name))
+    }
+
+    /// The names and values, without the text of secrets.
+    pub(crate) fn displayed(&self) -> BTreeMap<&str, &str> {
+        let shown = self.0.iter().map(|(name, value)| match is_secret(name) {
+            true => (name.as_str(), "[hidden]"),
+            false => (name.as_str(), value.as_str()),
+        });
+        shown.collect()
+    }
+}
+
+fn is_secret(name: &str) -> bool {
+    let mut rows = TABLE.iter();
+    rows.any(|row| row.0 == name && matches!(row.2, Kind::Secret))
+}
+
+/// Removes the listener name that Kafka's clients allow before an address, and ignore.
+pub(crate) fn without_listener_name(address: &str) -> String {
+    match address.trim().split_once("://") {
+        Some((_, address)) => address.trim_end_matches('/').to_owned(),
+        None => address.trim().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn layered(layers: &[&[(&str, &str)]]) -> Settings {
+        let mut all = Settings::default();
+        for layer in layers {
+            let mut settings = Settings::default();
+            layer
+                .iter()
+                .for_each(|(name, value)| settings.set(name, value));
+            all.overlay(settings);
+        }
+        all
+    }
+
+    #[test]
+    fn a_later_layer_adds_tls_and_only_an_explicit_protocol_removes_it() {
+        let protocol = |layers: &[&[(&str, &str)]]| layered(layers).protocol().unwrap().name();
+        assert_eq!(protocol(&[&[(PASSWORD, "p")]]), "PLAINTEXT");
+        assert_eq!(protocol(&[&[(CA, "ca")], &[(USERNAME, "u")]]), "SASL_SSL");
+        let login = [(PROTOCOL, "sasl_plaintext"), (USERNAME, "u")];
+        assert_eq!(protocol(&[&login, &[(TLS, "true")]]), "SASL_SSL");
+        assert_eq!(protocol(&[&[(CA, "ca")], &login]), "SASL_PLAINTEXT");
+    }
+
+    #[test]
+    fn a_password_is_never_used_for_another_user() {
+        let admin = [(USERNAME, "admin"), (PASSWORD, "p")];
+        let bob = [(USERNAME, "bob")];
+        assert_eq!(layered(&[&admin, &bob]).get(PASSWORD), None);
+        assert_eq!(layered(&[&admin, &admin[..1]]).get(PASSWORD), Some("p"));
+        assert_eq!(layered(&[&admin[1..], &bob]).get(PASSWORD), Some("p"));
+        assert_eq!(
+            layered(&[&admin, &[(PASSWORD_FILE, "f")]]).get(PASSWORD),
+            None
+        );
+    }
+}

@@ -1,0 +1,515 @@
+//! `chronik consume TOPIC...`: prints the records between a start and an end.
+//!
+//! Without a start it waits for new records, as Kafka's own tool does; with one it stops at the end
+//! unless it follows. Keeps: exit 0 only if everything requested was printed: `--count` records, or
+//! all up to the end. Absent: order between partitions, except with `--last`.
+
+mod last;
+mod member;
+mod printer;
+
+use std::time::Duration;
+
+use chronik_client::{Client, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+use chronik_io::{Clock, ExitCode};
+use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+
+use self::member::Member;
+use self::printer::Printer;
+use super::format::Format;
+use super::load_test::Signals;
+use super::time::{parse_duration, parse_time};
+use super::{Failure, Outcome, cluster, output, partitions};
+use cluster::explain;
+
+const INTERRUPTED: &str = "before the interruption";
+const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(20);
+
+pub(crate) fn command() -> Command {
+    let flag = |name: &'static str, help: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .action(ArgAction::SetTrue)
+            .help(help)
+    };
+    Command::new("consume")
+        .about("Print the records of topics, alone or as a member of a consumer group")
+        .after_help(
+            "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
+             chronik consume orders                                 new records, until interrupted\n  \
+             chronik consume orders --from-beginning                all records, then exit\n  \
+             chronik consume orders payments --last 10 --follow     as tail -f does\n  \
+             chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
+             chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
+             chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
+             --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D timestamp as RFC 3339, \
+             %k key, %v or %s value, %K key size, %V or %S value size, %h headers, %{NAME} one header, \
+             %% a percent sign; escapes \\n, \\r, \\t, \\0, \\\\.\n\
+             Exit codes: 0 all requested records were printed; 1 an error, too few records, or a timeout.",
+        )
+        .arg(Arg::new("TOPIC").required(true).num_args(1..).help("Topics to consume from"))
+        .arg(partitions::option("Consume only these partitions of each topic; repeatable"))
+        .arg(
+            Arg::new("group")
+                .long("group")
+                .short('g')
+                .value_name("GROUP")
+                .value_parser(NonEmptyStringValueParser::new())
+                .conflicts_with_all(["partition", "last", "to"])
+                .help("Join this consumer group, commit what is printed, and wait for new records; a start position applies only to partitions without a committed offset"),
+        )
+        .arg(flag("from-beginning", "Start at the earliest offset"))
+        .arg(
+            Arg::new("offset")
+                .long("offset")
+                .short('o')
+                .value_name("N|-N|earliest|latest")
+                .allow_negative_numbers(true)
+                .value_parser(parse_offset)
+                .help("Start at this offset in each partition; -N is N offsets before its end"),
+        )
+        .arg(
+            Arg::new("last")
+                .long("last")
+                .value_name("N")
+                .value_parser(value_parser!(u32).range(1..=1_000_000))
+                .conflicts_with_all(["count", "to"])
+                .help("Print the newest N records of all partitions together, the oldest first"),
+        )
+        .arg(
+            Arg::new("from")
+                .long("from")
+                .value_name("TIME")
+                .allow_hyphen_values(true)
+                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now"),
+        )
+        .group(ArgGroup::new("start").args(["from-beginning", "offset", "from", "last"]))
+        .arg(
+            Arg::new("to")
+                .long("to")
+                .value_name("TIME")
+                .allow_hyphen_values(true)
+                .conflicts_with("follow")
+                .requires("start")
+                .help("Stop before the first record at or after TIME, or at the end of the partition"),
+        )
+        .arg(
+            Arg::new("count")
+                .long("count")
+                .short('n')
+                .short_alias('c')
+                .value_name("N")
+                .value_parser(value_parser!(u64).range(1..))
+                .help("Stop after N records; fail if there are fewer"),
+        )
+        .arg(
+            Arg::new("timeout")
+                .long("timeout")
+                .value_name("DURATION")
+                .value_parser(parse_duration)
+                .help("Stop after this time, such as 5s; with --count, wait up to this long for new records"),
+        )
+        .arg(flag("follow", "Keep waiting for new records at the end of the topic"))
+        .arg(
+            flag("exit-at-end", "Stop at the end of the topic, also in a group")
+                .short('e')
+                .conflicts_with("follow"),
+        )
+        .arg(
+            Arg::new("isolation-level")
+                .long("isolation-level")
+                .value_name("LEVEL")
+                .value_parser(PossibleValuesParser::new(["read_uncommitted", "read_committed"]).map(
+                    |level| match level.as_str() {
+                        "read_committed" => IsolationLevel::ReadCommitted,
+                        _ => IsolationLevel::ReadUncommitted,
+                    },
+                ))
+                .default_value("read_uncommitted")
+                .help("read_committed skips aborted transactions, and a partition ends at its first open transaction"),
+        )
+        .arg(
+            flag("json", "Print each record as one line of JSON")
+                .short('J')
+                .conflicts_with_all(["format", "fields"]),
+        )
+        .arg(
+            Arg::new("format")
+                .long("format")
+                .short('f')
+                .value_name("TEXT")
+                .value_parser(Format::parse)
+                .conflicts_with("fields")
+                .help("Output format of each record; see the placeholders below"),
+        )
+        .arg(flag("show-timestamp", "Print the timestamp before the value"))
+        .arg(flag("show-topic", "Print the topic before the value"))
+        .arg(flag("show-partition", "Print the partition before the value"))
+        .arg(flag("show-offset", "Print the offset before the value"))
+        .arg(flag("show-key", "Print the key before the value"))
+        .arg(flag("show-headers", "Print the headers before the value"))
+        .group(
+            ArgGroup::new("fields")
+                .args([
+                    "show-timestamp",
+                    "show-topic",
+                    "show-partition",
+                    "show-offset",
+                    "show-key",
+                    "show-headers",
+                ])
+                .multiple(true),
+        )
+        .arg(
+            Arg::new("null-value")
+                .long("null-value")
+                .value_name("TEXT")
+                .default_value("null")
+                .help("Text to print for a null key or value"),
+        )
+        .arg(cluster::bootstrap())
+}
+
+/// A value of `--offset`.
+#[derive(Clone, Copy)]
+enum Position {
+    At(Start),
+    BeforeEnd(i64),
+}
+
+/// `beginning` and `end` are kcat's words, `start` is rpk's.
+fn parse_offset(text: &str) -> Result<Position, String> {
+    match (text, text.parse::<i64>()) {
+        ("earliest" | "beginning" | "start", _) => Ok(Position::At(Start::Earliest)),
+        ("latest" | "end", _) => Ok(Position::At(Start::Latest)),
+        (_, Ok(number)) if text.starts_with('-') => {
+            Ok(Position::BeforeEnd(number.saturating_neg()))
+        }
+        (_, Ok(offset)) => Ok(Position::At(Start::Offset(Offset::new(offset)))),
+        (_, Err(_)) => Err("expected an offset, -N, earliest or latest".to_owned()),
+    }
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let now = Clock::real().wall().as_millis();
+    let plan = Plan::new(args, now).map_err(|text| Failure::new(ExitCode::Usage, text))?;
+    if plan.start == Start::Latest && plan.stop == Stop::HighWatermark && !args.contains_id("group")
+    {
+        output::note(
+            "note: reading starts at the end of the topic; pass --from-beginning for its records",
+        );
+    }
+    cluster::run(consume(args, plan))
+}
+
+/// What is to be read.
+#[derive(Debug, PartialEq)]
+struct Plan {
+    start: Start,
+    /// `--offset -N`, which replaces `start`.
+    before_end: Option<i64>,
+    /// `--last`, which replaces `start`.
+    last: Option<usize>,
+    stop: Stop,
+    count: Option<u64>,
+    timeout: Option<Duration>,
+}
+
+impl Plan {
+    fn new(args: &ArgMatches, now: i64) -> Result<Self, String> {
+        let time = |name| -> Result<Option<Timestamp>, String> {
+            let Some(text) = args.get_one::<String>(name) else {
+                return Ok(None);
+            };
+            let millis = parse_time(text, now).map_err(|error| format!("--{name}: {error}"))?;
+            Ok(Some(Timestamp::from_millis(millis)))
+        };
+        let position = args.get_one::<Position>("offset").copied();
+        let last = args.get_one::<u32>("last").map(|count| *count as usize);
+        let (start, before_end) = match (time("from")?, position) {
+            (Some(time), _) => (Start::Time(time), None),
+            (None, Some(Position::At(start))) => (start, None),
+            (None, Some(Position::BeforeEnd(count))) => (Start::Earliest, Some(count)),
+            (None, None) if args.get_flag("from-beginning") || last.is_some() => {
+                (Start::Earliest, None)
+            }
+            (None, None) => (Start::Latest, None),
+        };
+        let is_member = args.contains_id("group");
+        if is_member && (before_end.is_some() || matches!(start, Start::Offset(_))) {
+            return Err("with --group, --offset must be earliest or latest; `chronik group reset-offsets` moves a group".to_owned());
+        }
+        let count = args.get_one("count").copied();
+        let timeout = args.get_one("timeout").copied();
+        // Where there is nothing to read yet, stopping at the end would never read anything.
+        let follows = args.get_flag("follow")
+            || is_member
+            || start == Start::Latest
+            || (count.is_some() && timeout.is_some());
+        let follows = follows && !args.get_flag("exit-at-end");
+        let stop = match time("to")? {
+            Some(time) => Stop::Time(time),
+            None if follows => Stop::Never,
+            None => Stop::HighWatermark,
+        };
+        Ok(Self {
+            start,
+            before_end,
+            last,
+            stop,
+            count,
+            timeout,
+        })
+    }
+}
+
+async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
+    let mut printer = Printer::new(args, plan.count);
+    let mut member = None;
+    let reading = Box::pin(read(args, &plan, &mut printer, &mut member));
+    let in_time = match plan.timeout {
+        None => Some(reading.await),
+        Some(timeout) => tokio::time::timeout(timeout, reading).await.ok(),
+    };
+    let flushed = match &member {
+        Some((member, signals)) => tokio::select! {
+            flushed = Box::pin(member.drain(&mut printer)) => flushed,
+            failure = give_up_on_output(signals) => Err(failure),
+        },
+        None => printer.flush().await,
+    };
+    let closed = match member {
+        Some((member, _)) => {
+            let is_printed = flushed.is_ok() && !matches!(in_time, Some(Err(_)));
+            Box::pin(member.close(is_printed)).await
+        }
+        None => Ok(()),
+    };
+    flushed.and(closed)?;
+    let printed = printer.printed;
+    match in_time {
+        Some(Err(failure)) => Err(failure),
+        Some(Ok(INTERRUPTED)) if plan.count.is_none() && plan.stop != Stop::Never => {
+            let text =
+                format!("interrupted before the end of the topic; {printed} records were printed");
+            Err(Failure::new(ExitCode::Failure, text))
+        }
+        Some(Ok(end)) => enough(&plan, printed, end),
+        // Following for a limited time is complete when the time is over.
+        None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
+        None => {
+            let timeout = plan.timeout.unwrap_or_default();
+            let limit = format!("within {timeout:?}");
+            enough(&plan, printed, &limit)?;
+            let text = format!(
+                "the end of the topic was not reached {limit}; {printed} records were printed"
+            );
+            Err(Failure::new(ExitCode::Failure, text))
+        }
+    }
+}
+
+/// After a signal, a member waits for a slow reader only for a limited time, or until a second signal.
+async fn give_up_on_output(signals: &Signals) -> Failure {
+    let patience = async {
+        signals.wait_for(1).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        output::note("waiting for the reader of standard output; interrupt again to stop now");
+        tokio::time::sleep(FLUSH_AFTER_SIGNAL_MAX).await;
+    };
+    tokio::select! {
+        () = patience => {}
+        () = signals.wait_for(2) => {}
+    }
+    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit again";
+    Failure::new(ExitCode::Failure, text)
+}
+
+fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
+    match plan.count {
+        Some(count) if printed < count => Err(Failure::new(
+            ExitCode::Failure,
+            format!("received only {printed} of {count} records {limit}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns what ended the reading, for the message about too few records. The caller closes `member`.
+async fn read(
+    args: &ArgMatches,
+    plan: &Plan,
+    printer: &mut Printer,
+    member: &mut Option<(Member, Signals)>,
+) -> Result<&'static str, Failure> {
+    const END: &str = "before the end of the topic";
+    let topics = args.get_many::<String>("TOPIC").into_iter().flatten();
+    let mut topics: Vec<String> = topics.cloned().collect();
+    topics.sort();
+    topics.dedup();
+    let client = cluster::connect(args).await?;
+    let mut selected = Vec::new();
+    for topic in &topics {
+        let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
+        selected.push((topic.clone(), ids));
+    }
+    let options = FetcherOptions {
+        isolation: *args.get_one("isolation-level").expect("clap has a default"),
+        ..FetcherOptions::default()
+    };
+    if let Some(group) = args.get_one::<String>("group") {
+        let signals = Signals::install()?;
+        let joining = Member::new(client, group, topics, plan, options);
+        let (member, signals) = member.insert((joining, signals));
+        return tokio::select! {
+            biased;
+            () = signals.wait_for(1) => Ok(INTERRUPTED),
+            read = member.read(printer) => read.map(|()| END),
+        };
+    }
+    let ranges = ranges(&client, selected, plan, &options, printer).await?;
+    let fetcher = Fetcher::open(client, &ranges, options).await;
+    let mut fetcher = fetcher.map_err(explain)?;
+    while !printer.is_done() {
+        match printer.next(&mut fetcher).await?.map_err(explain)? {
+            Some(record) => printer.print(&record)?,
+            None => break,
+        }
+    }
+    Ok(END)
+}
+
+/// The ranges to read. With `--last` it prints those records, and only newer ones are left.
+async fn ranges(
+    client: &Client,
+    selected: Vec<(String, Vec<PartitionId>)>,
+    plan: &Plan,
+    options: &FetcherOptions,
+    printer: &mut Printer,
+) -> Result<Vec<PartitionRange>, Failure> {
+    let range = |topic: &str, partition, start| PartitionRange {
+        topic: topic.to_owned(),
+        partition,
+        start,
+        stop: plan.stop,
+    };
+    if plan.last.is_none() && plan.before_end.is_none() {
+        let all = selected.iter();
+        let all = all.flat_map(|(topic, ids)| ids.iter().map(move |id| (topic, *id)));
+        return Ok(all
+            .map(|(topic, id)| range(topic, id, plan.start))
+            .collect());
+    }
+    let mut bounds = Vec::new();
+    for (topic, ids) in &selected {
+        let found = partitions::bounds(client, topic, ids, options.isolation).await;
+        let found = found.map_err(explain)?.into_iter();
+        bounds.extend(found.map(|(id, offsets)| (topic.clone(), id, offsets)));
+    }
+    if let Some(count) = plan.last {
+        let newest = last::newest(client, &bounds, count, options).await;
+        for record in newest.map_err(explain)? {
+            printer.print(&record)?;
+        }
+        if plan.stop != Stop::Never {
+            return Ok(Vec::new());
+        }
+    }
+    let ranges = bounds.iter().map(|(topic, id, offsets)| {
+        let start = offsets
+            .end
+            .get()
+            .saturating_sub(plan.before_end.unwrap_or(0));
+        range(
+            topic,
+            *id,
+            Start::Offset(Offset::new(start).max(offsets.start)),
+        )
+    });
+    Ok(ranges.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 10_000_000;
+
+    fn parse(args: &[&str]) -> Result<ArgMatches, clap::Error> {
+        let args = ["consume", "t"].iter().chain(args);
+        command().try_get_matches_from(args)
+    }
+
+    fn plan(args: &[&str]) -> (Start, Stop) {
+        let plan = Plan::new(&parse(args).unwrap(), NOW).unwrap();
+        (plan.start, plan.stop)
+    }
+
+    #[test]
+    fn without_a_start_it_follows_and_with_one_it_stops_at_the_end() {
+        let at = |millis| Timestamp::from_millis(millis);
+        assert_eq!(plan(&[]), (Start::Latest, Stop::Never));
+        assert_eq!(plan(&["--offset", "latest"]), (Start::Latest, Stop::Never));
+        assert_eq!(
+            plan(&["--from-beginning"]),
+            (Start::Earliest, Stop::HighWatermark)
+        );
+        assert_eq!(
+            plan(&["--from-beginning", "--follow"]),
+            (Start::Earliest, Stop::Never)
+        );
+        let five = Start::Offset(Offset::new(5));
+        assert_eq!(plan(&["--offset", "5"]), (five, Stop::HighWatermark));
+        assert_eq!(
+            plan(&["--from", "-15m", "--to", "-5m"]),
+            (
+                Start::Time(at(NOW - 900_000)),
+                Stop::Time(at(NOW - 300_000))
+            )
+        );
+    }
+
+    #[test]
+    fn a_count_with_a_timeout_waits_for_records_and_without_one_stops_at_the_end() {
+        let with = ["--from-beginning", "--count", "3", "--timeout", "5s"];
+        assert_eq!(plan(&with), (Start::Earliest, Stop::Never));
+        assert_eq!(plan(&with[..3]), (Start::Earliest, Stop::HighWatermark));
+    }
+
+    #[test]
+    fn options_that_exclude_each_other_are_refused() {
+        for args in [
+            &["--from-beginning", "--offset", "5"][..],
+            &["--from", "now", "--from-beginning"],
+            &["--follow", "--from-beginning", "--to", "now"],
+            &["--to", "now"],
+            &["--json", "--show-key"],
+            &["--json", "--format", "%v"],
+            &["--format", "%z"],
+            &["--offset", "first"],
+            &["--last", "1", "--from-beginning"],
+            &["--group", "g", "--partition", "0"],
+            &["--group", ""],
+            &["--count", "0"],
+            &["--timeout", "5"],
+        ] {
+            assert!(parse(args).is_err(), "{args:?}");
+        }
+        assert!(Plan::new(&parse(&["--from", "noon"]).unwrap(), NOW).is_err());
+        assert!(Plan::new(&parse(&["-g", "g", "-o", "-1"]).unwrap(), NOW).is_err());
+    }
+
+    #[test]
+    fn too_few_records_are_told_with_their_number() {
+        let args = parse(&["--from-beginning", "--count", "3"]).unwrap();
+        let plan = Plan::new(&args, NOW).unwrap();
+        let failure = enough(&plan, 2, "before the end of the topic").unwrap_err();
+        assert_eq!(
+            failure.message,
+            "received only 2 of 3 records before the end of the topic"
+        );
+        assert!(enough(&plan, 3, "before the end of the topic").is_ok());
+    }
+}

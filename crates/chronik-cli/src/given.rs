@@ -1,0 +1,315 @@
+//! How flags, environment and file become the settings of a node, for `start`, `config check` and those
+//! who ask where a node is.
+//!
+//! The one place that reads the environment and the cluster's secret, which no message repeats.
+//! Absent: what a setting means, which the table of `chronik-server` says.
+
+mod environment;
+pub(crate) mod file;
+pub(crate) mod kafka;
+mod ordinal;
+mod paths;
+pub(crate) mod properties;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+
+use chronik_io::ExitCode;
+use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
+
+use super::Failure;
+use crate::log_filter;
+use file::ConfigFile;
+use kafka::{Purpose, Translation};
+
+/// Settings that have the syntax of a list and use one address.
+const SINGLE_ADDRESSES: [&str; 3] = [
+    "chronik.http.listener",
+    "chronik.internal.listener",
+    "chronik.internal.advertised.listener",
+];
+/// Far more than a secret has.
+const SECRET_BYTES_MAX: u64 = 64 * 1024;
+
+/// Names, values and their sources.
+pub(crate) type Given = Vec<(String, String, Source)>;
+
+/// A node's settings as they were found.
+pub(crate) struct Configured {
+    pub(crate) config: NodeConfig,
+    /// How many of them the file has.
+    pub(crate) in_file: usize,
+    /// What is allowed, and yet better changed.
+    pub(crate) remarks: Vec<String>,
+}
+
+/// The option that names a node's file.
+pub(crate) fn file_option() -> Arg {
+    Arg::new("config")
+        .long("config")
+        .value_name("FILE")
+        .value_hint(ValueHint::FilePath)
+        .env("CHRONIK_CONFIG")
+        .help(
+            "Configuration file: TOML with the setting names as keys, or a Kafka server.properties",
+        )
+}
+
+/// Adds the flag of every setting that has one, and `--set`.
+pub(crate) fn with_settings(command: Command) -> Command {
+    let set = Arg::new("set")
+        .long("set")
+        .value_name("NAME=VALUE")
+        .action(ArgAction::Append)
+        .help("Any setting by its name; repeatable. Other users of the machine can read a command line, so keep passwords in a file or variable");
+    with_flags(command, SETTINGS.iter()).arg(set)
+}
+
+/// Adds the flags of these settings.
+pub(crate) fn with_flags(
+    mut command: Command,
+    settings: impl Iterator<Item = &'static Setting>,
+) -> Command {
+    for setting in settings {
+        let Some(flag) = setting.flag else { continue };
+        let default = match setting.default {
+            "" => String::new(),
+            default => format!(" [default: {default}]"),
+        };
+        let hint = match setting.kind {
+            Kind::Path => ValueHint::AnyPath,
+            _ => ValueHint::Unknown,
+        };
+        let mut arg = Arg::new(setting.name)
+            .long(flag)
+            .value_name(setting.value_name)
+            .value_hint(hint)
+            .action(ArgAction::Append)
+            .help(format!(
+                "{}{default} [{}, {}]",
+                setting.doc,
+                setting.name,
+                setting.variable()
+            ));
+        if setting.kind == Kind::Bool {
+            // Alone it says yes, and takes nothing that comes after it for its value.
+            arg = arg
+                .num_args(0..=1)
+                .require_equals(true)
+                .default_missing_value("true");
+        }
+        command = command.arg(arg);
+    }
+    command
+}
+
+/// Lays flags over the environment over the file, and reads the cluster's secret. All problems
+/// become one message.
+pub(crate) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
+    read_with_defaults(file, args, Given::new())
+}
+
+/// As [`read`], with values for the settings that no source has.
+pub(crate) fn read_with_defaults(
+    file: Option<&str>,
+    args: &ArgMatches,
+    defaults: Given,
+) -> Result<Configured, Failure> {
+    let mut flags = Given::new();
+    for pair in args
+        .try_get_many::<String>("set")
+        .ok()
+        .flatten()
+        .into_iter()
+        .flatten()
+    {
+        let pair = pair.split_once('=');
+        let (name, value) = pair.ok_or_else(|| usage("--set needs NAME=VALUE".to_owned()))?;
+        flags.push((name.trim().to_owned(), value.to_owned(), Source::Flag));
+    }
+    flags.extend(from_flags(args));
+    let mut found = read_all(file, flags, defaults)?;
+    log_filter::directives(found.config.text("chronik.log.level")).map_err(usage)?;
+    found.remarks.extend(read_secret(&mut found.config)?);
+    Ok(found)
+}
+
+/// Applies the environment over a node's file. A command that only queries the node does not need the
+/// cluster secret, and may lack permission to read it.
+pub(crate) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
+    Ok(read_all(Some(file), Given::new(), Given::new())?.config)
+}
+
+/// The values of the file and the environment by name, without validating them as a whole: a probe
+/// does not know the flags that complete them.
+pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
+    let mut given = read_file(path)?.given;
+    given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
+    given.sort_by_key(|(.., source)| *source);
+    let values = given.into_iter().map(|(name, value, _)| (name, value));
+    Ok(values.collect())
+}
+
+fn read_file(path: Option<&str>) -> Result<ConfigFile, Failure> {
+    let file = path.map(|path| {
+        let expanded = paths::expand(path).unwrap_or_else(|_| path.into());
+        ConfigFile::read(&expanded).map_err(usage)
+    });
+    Ok(file.transpose()?.unwrap_or_default())
+}
+
+fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configured, Failure> {
+    let invalid = |why: String| usage(format!("invalid configuration: {why}"));
+    let mut remarks = Vec::new();
+    let ConfigFile {
+        mut given,
+        is_properties,
+    } = read_file(path)?;
+    let in_file = given.len();
+    if is_properties {
+        properties::check_pem_values(given.iter().map(|(name, ..)| name)).map_err(invalid)?;
+        remove_unused(&mut given, &mut remarks);
+    }
+    given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
+    given.extend(flags);
+    ordinal::apply(&mut given, &chronik_io::host_name()).map_err(invalid)?;
+    let translation = Translation {
+        given,
+        purpose: Purpose::Start,
+        is_properties,
+        remarks: &mut remarks,
+    };
+    let mut given = translation.run().map_err(invalid)?;
+    for default in defaults {
+        if given.iter().all(|(name, ..)| *name != default.0) {
+            given.push(default);
+        }
+    }
+    paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
+    let config = resolve(given).map_err(invalid)?;
+    for name in config.stray_listener_settings() {
+        remarks.push(format!("{name} is ignored: this node has no such listener, or its security protocol does not use the setting"));
+    }
+    for name in SINGLE_ADDRESSES {
+        if kafka::items(config.text(name)).count() > 1 {
+            remarks.push(format!("{name}: only the last address is used"));
+        }
+    }
+    Ok(Configured {
+        config,
+        in_file,
+        remarks,
+    })
+}
+
+/// Kafka starts with settings that it does not use, so its file gets warnings where TOML gets errors.
+fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) {
+    let mut unused = Vec::new();
+    for (name, ..) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
+        match kafka::warning(&name) {
+            Some(warning) => warnings.push(format!("{name} is ignored: {warning}")),
+            None => unused.push(name),
+        }
+    }
+    if !unused.is_empty() {
+        warnings.push(format!(
+            "these settings have no effect: {}",
+            unused.join(", ")
+        ));
+    }
+}
+
+/// The typed settings, or all problems in one line.
+pub(crate) fn resolve(given: Given) -> Result<NodeConfig, String> {
+    NodeConfig::resolve(given).map_err(|problems| {
+        let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
+        lines.join("; ")
+    })
+}
+
+/// The variables that name the cluster's secret.
+pub(crate) fn secret_from_environment() -> Given {
+    let mut given = environment::read(std::env::vars_os(), &mut Vec::new()).unwrap_or_default();
+    given.retain(|(name, ..)| name.starts_with("chronik.cluster.secret"));
+    given
+}
+
+fn usage(text: String) -> Failure {
+    Failure::new(ExitCode::Usage, text)
+}
+
+/// The settings among the flags that a command has.
+pub(crate) fn from_flags(args: &ArgMatches) -> Given {
+    let mut given = Vec::new();
+    for setting in SETTINGS.iter().filter(|setting| setting.flag.is_some()) {
+        if let Ok(Some(values)) = args.try_get_many::<String>(setting.name) {
+            let repeatable = matches!(
+                setting.name,
+                "listeners"
+                    | "advertised.listeners"
+                    | "chronik.voters"
+                    | "chronik.join"
+                    | "chronik.create.topics"
+            );
+            let values: Vec<&str> = values.map(String::as_str).collect();
+            let value = if repeatable {
+                values.join(",")
+            } else {
+                values.last().copied().unwrap_or_default().to_owned()
+            };
+            given.push((setting.name.to_owned(), value, Source::Flag));
+        }
+    }
+    given
+}
+
+/// Reads the cluster's secret where it is in a file. Says so if others can read it too.
+fn read_secret(config: &mut NodeConfig) -> Result<Option<String>, Failure> {
+    let Some(path) = config.cluster_secret_file.clone() else {
+        return Ok(None);
+    };
+    let shown = path.display();
+    let read = || -> io::Result<(Vec<u8>, u32)> {
+        let file = File::open(&path)?;
+        let mode = file.metadata()?.permissions().mode();
+        let mut bytes = Vec::new();
+        file.take(SECRET_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok((bytes, mode))
+    };
+    let (bytes, mode) = read().map_err(|error| {
+        usage(format!(
+            "cannot read the cluster secret file {shown}: {error}"
+        ))
+    })?;
+    config
+        .take_secret(&bytes)
+        .map_err(|problem| usage(format!("the cluster secret in {shown} {problem}")))?;
+    let is_open = mode & 0o004 != 0;
+    Ok(is_open
+        .then(|| format!("the cluster secret file is world-readable; run `chmod 600 {shown}`")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_that_is_given_alone_says_yes() {
+        let given = |flag| {
+            let command = with_settings(Command::new("start").arg(Arg::new("FILE")));
+            let args = command.get_matches_from(["start", flag, "file"]);
+            assert_eq!(args.get_one::<String>("FILE").unwrap(), "file");
+            from_flags(&args)
+        };
+        for (flag, value) in [
+            ("--form-with-majority", "true"),
+            ("--form-with-majority=false", "false"),
+        ] {
+            let name = "chronik.form.with.majority".to_owned();
+            assert_eq!(given(flag), [(name, value.to_owned(), Source::Flag)]);
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! A node's configuration file: TOML, or a Kafka broker's `server.properties`.
+
+use std::path::Path;
+
+use chronik_settings::Source;
+
+use super::{Given, properties};
+
+/// The settings of a file, under the names that it uses.
+#[derive(Default)]
+pub(super) struct ConfigFile {
+    pub(super) given: Given,
+    pub(super) is_properties: bool,
+}
+
+impl ConfigFile {
+    /// The extension decides the format, and without a known one the content does. In TOML, dots in
+    /// names may be written as dotted keys or as tables.
+    pub(super) fn read(path: &Path) -> Result<Self, String> {
+        let shown = path.display();
+        let text = read_text(path)?;
+        let has_extension = |name: &str| path.extension().is_some_and(|end| end == name);
+        let table = match text.parse::<toml::Table>() {
+            _ if has_extension("properties") => return Ok(Self::of_properties(&text)),
+            Ok(table) => table,
+            Err(_) if !has_extension("toml") && is_properties(&text) => {
+                return Ok(Self::of_properties(&text));
+            }
+            // The message leaves out the line itself, which may hold a secret.
+            Err(error) => {
+                let before = error.span().and_then(|span| text.get(..span.start));
+                let line = before.unwrap_or_default().matches('\n').count() + 1;
+                let advice = match is_properties(&text) {
+                    true => "; if this is a Kafka properties file, name it *.properties",
+                    false => "",
+                };
+                return Err(format!("{shown}, line {line}: {}{advice}", error.message()));
+            }
+        };
+        let mut given = Vec::new();
+        flatten("", &table, &mut given).map_err(|text| format!("{shown}: {text}"))?;
+        Ok(Self {
+            given,
+            is_properties: false,
+        })
+    }
+
+    fn of_properties(text: &str) -> Self {
+        let given = properties::parse(text).into_iter();
+        Self {
+            given: given
+                .map(|(name, value)| (name, value, Source::File))
+                .collect(),
+            is_properties: true,
+        }
+    }
+}
+
+/// A text file with line feeds and without a byte order mark.
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
+    let bytes = std::fs::read(path);
+    let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = decode(&bytes).replace("\r\n", "\n").replace('\r', "\n");
+    match text.contains('\0') {
+        true => Err(format!(
+            "{} is not a text file; save it as UTF-8",
+            path.display()
+        )),
+        false => Ok(text),
+    }
+}
+
+/// UTF-16 with a byte order mark, UTF-8, or else ISO 8859-1, which is the encoding of Java properties.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = bytes.as_chunks::<2>().0.iter().copied().map(unit);
+        String::from_utf16_lossy(&units.collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match std::str::from_utf8(rest) {
+            Ok(text) => text.to_owned(),
+            Err(_) => rest.iter().copied().map(char::from).collect(),
+        },
+    }
+}
+
+/// Whether a text that is no TOML is a file of Java properties: texts without quotes, and nothing
+/// that only TOML has.
+fn is_properties(text: &str) -> bool {
+    let mut has_bare_text = false;
+    let lines = text.lines().map(str::trim);
+    for line in lines.filter(|line| !line.starts_with(['#', '!'])) {
+        let value = line.split_once('=').map_or("", |(_, value)| value.trim());
+        if line.starts_with('[') || value.starts_with(['"', '\'', '[', '{']) {
+            return false;
+        }
+        let is_text = value.starts_with(|c: char| c.is_alphabetic() || c == '/');
+        has_bare_text |= is_text && !matches!(value, "true" | "false");
+    }
+    has_bare_text
+}
+
+fn flatten(prefix: &str, table: &toml::Table, given: &mut Given) -> Result<(), String> {
+    for (key, value) in table {
+        let name = if prefix.is_empty() {
+            key.clone()
+        } else {
+            format!("{prefix}.{key}")
+        };
+        let text = match value {
+            toml::Value::Table(inner) => {
+                flatten(&name, inner, given)?;
+                continue;
+            }
+            toml::Value::String(text) => text.clone(),
+            toml::Value::Integer(number) => number.to_string(),
+            toml::Value::Boolean(flag) => flag.to_string(),
+            toml::Value::Array(items) => items
+                .iter()
+                .map(|item| item.as_str().map(str::to_owned))
+                .collect::<Option<Vec<_>>>()
+                .ok_or_else(|| format!("{name}: an array must contain only strings"))?
+                .join(","),
+            toml::Value::Float(number) => number.to_string(),
+            toml::Value::Datetime(_) => {
+                return Err(format!("{name}: must be a string, a number or a boolean"));
+            }
+        };
+        given.push((name, text, Source::File));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encodings_of_windows_editors_and_of_java_are_read() {
+        assert_eq!(decode(b"\xef\xbb\xbfa=\xc3\xa9"), "a=\u{e9}");
+        assert_eq!(decode(b"\xff\xfea\0=\0\xe9\0"), "a=\u{e9}");
+        assert_eq!(decode(b"\xfe\xff\0a\0=\0\xe9"), "a=\u{e9}");
+        assert_eq!(decode(b"a=\xe9"), "a=\u{e9}");
+    }
+
+    #[test]
+    fn a_brokers_file_is_told_from_toml_with_a_mistake() {
+        assert!(is_properties(include_str!("../config/server.properties")));
+        assert!(is_properties("# \"a\"\nlog.dirs=/data\nnum.partitions=3\n"));
+        assert!(!is_properties("log.dirs = /data\nbroker.rack = \"a\"\n"));
+        assert!(!is_properties("[log]\ndirs = /data\n"));
+        assert!(!is_properties("num.partitions = 3 4\n"));
+    }
+
+    #[test]
+    fn dotted_keys_and_tables_name_the_same_setting() {
+        let read = |text: &str| {
+            let mut given = Vec::new();
+            flatten("", &text.parse().unwrap(), &mut given).unwrap();
+            given
+        };
+        let expected = vec![("node.id".to_owned(), "7".to_owned(), Source::File)];
+        assert_eq!(read("node.id = 7"), expected);
+        assert_eq!(read("[node]\nid = 7"), expected);
+        assert_eq!(read("\"node.id\" = \"7\""), expected);
+    }
+}

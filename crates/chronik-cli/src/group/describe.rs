@@ -1,0 +1,380 @@
+//! `chronik group describe`: state, members, offsets and lag of a group, and why it rebalanced.
+//!
+//! Events are what the group's coordinator remembers: they are gone once another node takes over. Only
+//! ends need the leaders of what the group reads: all else is told without these.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets, OffsetSpec};
+use chronik_io::ExitCode;
+use chronik_types::{Offset, PartitionId};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::super::output::{Output, printable, table};
+use super::super::{Failure, Outcome, cluster};
+use super::{json_flag, missing, name};
+use crate::time::rfc3339;
+use cluster::explain;
+
+/// How long the leaders of what the group reads may take to tell its ends.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn command() -> Command {
+    let part = |name: &'static str, help: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .action(ArgAction::SetTrue)
+            .help(help)
+    };
+    Command::new("describe")
+        .about("Show a group's state, members, committed offsets, consumer lag and rebalance history")
+        .arg(Arg::new("NAME").required(true).help("Group ID"))
+        .arg(part("state", "Show only the state"))
+        .arg(part("members", "Show only the state and the members"))
+        .arg(part(
+            "events",
+            "Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each rebalance",
+        ))
+        .arg(json_flag())
+        .arg(cluster::bootstrap())
+}
+
+/// A partition that a group reads.
+struct Row {
+    topic: String,
+    partition: PartitionId,
+    committed: Option<Offset>,
+    /// Not known of a partition that is no longer there, and while its leader does not answer or nobody
+    /// leads it.
+    end: Option<Offset>,
+    /// The log start offset; requested only where the group is behind.
+    start: Option<Offset>,
+    member: Option<String>,
+}
+
+impl Row {
+    /// Below 0 if the group has committed more than there is, as Kafka's tools show it. Deleted records
+    /// do not count.
+    fn lag(&self) -> Option<i64> {
+        let (committed, end) = (self.committed?, self.end?);
+        let next = self
+            .start
+            .map_or(committed, |start| committed.max(start.min(end)));
+        Some(end.get().saturating_sub(next.get()))
+    }
+}
+
+/// What is shown of a group beside its state.
+struct Shown<'a> {
+    members: Option<&'a [GroupMember]>,
+    rows: Option<Vec<Row>>,
+    events: Option<&'a [GroupEvent]>,
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let group = name(args);
+    let client = cluster::connect(args).await?;
+    let described = client.describe_group(&group).await.map_err(explain)?;
+    let offsets = client.group_offsets(&group).await.map_err(explain)?;
+    if described.state == "Dead" && offsets.is_empty() {
+        return Err(Failure::new(ExitCode::Failure, missing(&group)));
+    }
+    let [state, with_members, with_events] =
+        ["state", "members", "events"].map(|part| args.get_flag(part));
+    let is_whole = !(state || with_members || with_events);
+    let shown = Shown {
+        members: (is_whole || with_members || with_events).then_some(&described.members[..]),
+        rows: match is_whole {
+            true => Some(rows(&client, &described, offsets).await),
+            false => None,
+        },
+        events: match with_events {
+            true => Some(events(&described)?),
+            false => None,
+        },
+    };
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        out.json(&as_json(&described, &shown))?;
+    } else {
+        print(&mut out, &described, &shown)?;
+    }
+    out.flush()
+}
+
+async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets) -> Vec<Row> {
+    let mut found: BTreeMap<(String, PartitionId), Row> = BTreeMap::new();
+    let row = |topic: &str, partition| Row {
+        topic: topic.to_owned(),
+        partition,
+        committed: None,
+        end: None,
+        start: None,
+        member: None,
+    };
+    for ((topic, partition), offset) in offsets {
+        let mut row = row(&topic, partition);
+        row.committed = Some(offset);
+        found.insert((topic, partition), row);
+    }
+    for member in &described.members {
+        for (topic, partitions) in &member.assigned {
+            for partition in partitions {
+                let key = (topic.clone(), *partition);
+                let row = found.entry(key).or_insert_with(|| row(topic, *partition));
+                row.member = Some(member.id.clone());
+            }
+        }
+    }
+    let places = found.keys().cloned().collect();
+    for (place, end) in client.ends(places, ANSWER_MAX).await {
+        if let Some(row) = found.get_mut(&place) {
+            row.end = Some(end);
+        }
+    }
+    let mut rows: Vec<Row> = found.into_values().collect();
+    // A leader that fails now leaves the lag counted from the committed offset.
+    let _ = tokio::time::timeout(ANSWER_MAX, add_starts(client, &mut rows)).await;
+    rows
+}
+
+/// `rows` are sorted by topic.
+async fn add_starts(client: &Client, rows: &mut [Row]) {
+    for rows in rows.chunk_by_mut(|a, b| a.topic == b.topic) {
+        let behind = rows
+            .iter()
+            .filter(|row| row.lag().is_some_and(|lag| lag > 0));
+        let wanted: Vec<_> = behind
+            .map(|row| (row.partition, OffsetSpec::Earliest))
+            .collect();
+        let starts = client
+            .list_offsets(&rows[0].topic, &wanted)
+            .await
+            .unwrap_or_default();
+        for row in rows {
+            let start = starts.get(&row.partition).copied().flatten();
+            row.start = start.map(|start| start.offset);
+        }
+    }
+}
+
+/// What the coordinator remembers of the group.
+fn events(described: &DescribedGroup) -> Result<&[GroupEvent], Failure> {
+    described.events.as_deref().ok_or_else(|| {
+        let text = format!(
+            "the coordinator at {} does not report group events: --events needs a Chronik broker",
+            described.coordinator
+        );
+        Failure::new(ExitCode::Failure, text)
+    })
+}
+
+fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
+    let mut page = json!({
+        "group": described.group,
+        "state": described.state,
+        "protocol_type": described.protocol_type,
+        "protocol": described.protocol,
+        "coordinator": described.coordinator,
+    });
+    if let Some(members) = shown.members {
+        let members = members.iter().map(|member| {
+            json!({
+                "id": member.id,
+                "instance": member.instance,
+                "client_id": member.client_id,
+                "host": member.host,
+            })
+        });
+        page["members"] = members.collect::<Vec<_>>().into();
+    }
+    if let Some(rows) = &shown.rows {
+        let rows = rows.iter().map(|row| {
+            json!({
+                "topic": row.topic,
+                "partition": row.partition.get(),
+                "offset": row.committed.map(Offset::get),
+                "end": row.end.map(Offset::get),
+                "lag": row.lag(),
+                "member": row.member,
+            })
+        });
+        page["partitions"] = rows.collect::<Vec<_>>().into();
+    }
+    if let Some(events) = shown.events {
+        let events = events.iter().map(|event| {
+            json!({
+                "at_ms": event.at.as_millis(),
+                "generation": event.generation,
+                "what": event.what,
+            })
+        });
+        page["events"] = events.collect::<Vec<_>>().into();
+    }
+    page
+}
+
+fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Outcome {
+    // A group that only has offsets is nothing to its coordinator but a name.
+    let state = match described.state.as_str() {
+        "Dead" => "Empty",
+        state => state,
+    };
+    let protocol = match described.protocol.as_str() {
+        "" => String::new(),
+        protocol => format!(", protocol {}", printable(protocol)),
+    };
+    out.line(&format!(
+        "group {}: {state}{protocol}, coordinator {}",
+        printable(&described.group),
+        described.coordinator
+    ))?;
+    match shown.members {
+        None => {}
+        Some([]) => out.line("no members")?,
+        Some(members) => {
+            out.line("")?;
+            out.line(&table_of_members(members))?;
+        }
+    }
+    if let Some(rows) = shown.rows.as_ref().filter(|rows| !rows.is_empty()) {
+        out.line("")?;
+        out.line(&table_of_partitions(rows))?;
+        if let Some(advice) = advice(described, rows) {
+            out.line(&advice)?;
+        }
+    }
+    if let Some(events) = shown.events {
+        let events = events.iter().map(|event| {
+            vec![
+                rfc3339(event.at.as_millis()),
+                event.generation.to_string(),
+                event.what.clone(),
+            ]
+        });
+        out.line("")?;
+        out.line(&table(&["TIME", "GENERATION", "EVENT"], &[1], events))?;
+    }
+    Ok(())
+}
+
+fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+fn table_of_members(members: &[GroupMember]) -> String {
+    let members = members.iter().map(|member| {
+        let partitions: usize = member.assigned.values().map(Vec::len).sum();
+        vec![
+            member.id.clone(),
+            or_dash(member.instance.clone()),
+            member.client_id.clone(),
+            member.host.clone(),
+            partitions.to_string(),
+        ]
+    });
+    let header = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
+    table(&header, &[4], members)
+}
+
+fn table_of_partitions(rows: &[Row]) -> String {
+    let rows = rows.iter().map(|row| {
+        let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
+        vec![
+            row.topic.clone(),
+            row.partition.to_string(),
+            or_dash(number(row.committed)),
+            or_dash(number(row.end)),
+            or_dash(row.lag().map(|lag| lag.to_string())),
+            or_dash(row.member.clone()),
+        ]
+    });
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "CURRENT OFFSET",
+        "END OFFSET",
+        "LAG",
+        "MEMBER",
+    ];
+    table(&header, &[1, 2, 3, 4], rows)
+}
+
+/// What becomes of partitions of which the group has committed more than there is, and the command that makes
+/// it read them from the start. Only these are reset, and in the cluster that was asked.
+fn advice(described: &DescribedGroup, rows: &[Row]) -> Option<String> {
+    let mut beyond: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let is_beyond = |row: &&Row| row.lag().is_some_and(|lag| lag < 0);
+    for row in rows.iter().filter(is_beyond) {
+        let of_topic = beyond.entry(&row.topic).or_default();
+        of_topic.push(row.partition.to_string());
+    }
+    let count: usize = beyond.values().map(Vec::len).sum();
+    let partitions = match count {
+        0 => return None,
+        1 => "1 partition".to_owned(),
+        _ => format!("{count} partitions"),
+    };
+    let topics = beyond.iter();
+    let topics = topics.map(|(topic, ids)| format!("--topic {topic}:{}", ids.join(",")));
+    Some(format!(
+        "the committed offset is beyond the end of {partitions} and consumers will apply auto.offset.reset; to consume from the beginning: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
+        printable(&described.group),
+        topics.collect::<Vec<_>>().join(" "),
+        described.coordinator
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(topic: &str, partition: i32, committed: Option<i64>, end: Option<i64>) -> Row {
+        Row {
+            topic: topic.to_owned(),
+            partition: PartitionId::new(partition),
+            committed: committed.map(Offset::new),
+            end: end.map(Offset::new),
+            start: None,
+            member: None,
+        }
+    }
+
+    #[test]
+    fn a_partition_without_commit_or_end_has_no_lag_and_one_with_fewer_records_a_negative_one() {
+        let lag = |committed, end| row("t", 0, committed, end).lag();
+        assert_eq!(lag(None, Some(10)), None);
+        assert_eq!(lag(Some(4), None), None);
+        assert_eq!(lag(Some(4), Some(10)), Some(6));
+        assert_eq!(lag(Some(10), Some(4)), Some(-6));
+    }
+
+    #[test]
+    fn the_advice_resets_what_was_committed_beyond_its_end_and_nothing_else() {
+        let described = DescribedGroup {
+            group: "billing".to_owned(),
+            state: "Empty".to_owned(),
+            protocol_type: "consumer".to_owned(),
+            protocol: String::new(),
+            coordinator: "h:1".to_owned(),
+            members: Vec::new(),
+            events: None,
+        };
+        let mut rows = vec![
+            row("a", 0, Some(3), Some(3)),
+            row("a", 1, Some(5), None),
+            row("a", 2, None, Some(0)),
+        ];
+        assert_eq!(advice(&described, &rows), None);
+        rows.push(row("a", 3, Some(5), Some(2)));
+        let one = advice(&described, &rows).unwrap();
+        assert!(one.contains("the end of 1 partition and "), "{one}");
+        rows.extend([row("a", 4, Some(1), Some(0)), row("b", 0, Some(9), Some(8))]);
+        let all = advice(&described, &rows).unwrap();
+        assert!(all.contains("the end of 3 partitions and "), "{all}");
+        let command = "`chronik group reset-offsets billing --topic a:3,4 --topic b:0 --to earliest --execute --bootstrap h:1`";
+        assert!(all.ends_with(command), "{all}");
+    }
+}

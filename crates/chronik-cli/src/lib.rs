@@ -1,0 +1,177 @@
+//! The command line: one file per command, settings from the one table.
+//!
+//! Absent: the node. The binary passes it in as a [`Server`], so an edit to it does not compile this crate.
+
+mod acl;
+mod bench;
+mod cluster;
+mod completions;
+mod config;
+mod confirm;
+mod connection;
+mod consume;
+mod format;
+mod given;
+mod group;
+mod health;
+mod load_test;
+mod log;
+pub mod log_filter;
+mod man;
+pub mod os;
+mod output;
+mod partitions;
+mod produce;
+mod profile;
+mod quota;
+mod record_json;
+#[cfg(test)]
+mod reference;
+mod start;
+mod time;
+mod tls;
+mod topic;
+mod txn;
+mod user;
+mod verify;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use chronik_io::ExitCode as Code;
+use chronik_settings::NodeConfig;
+use clap::{ArgMatches, Command};
+
+pub use start::{Start, Summary};
+pub use time::rfc3339;
+
+/// What the commands need of the node in the same binary.
+pub struct Server {
+    /// The text of `--version`.
+    pub version: &'static str,
+    /// Runs a node until it stops.
+    pub run: fn(Start) -> Outcome,
+    /// Loads the key stores and trust stores of a configuration as a start would.
+    pub check_tls: fn(&NodeConfig) -> Result<(), String>,
+}
+
+/// What a command ended with.
+pub type Outcome = Result<(), Failure>;
+
+/// Why a command failed: one clear line with what to do, and the exit code.
+#[derive(Debug)]
+pub struct Failure {
+    code: Code,
+    message: String,
+}
+
+impl Failure {
+    /// A failure that ends the process with `code`.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+        }
+    }
+}
+
+const ABOUT: &str =
+    "An event streaming server compatible with Apache Kafka: one binary, durable by default.";
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  success, or clean shutdown
+  1  any other failure
+  2  invalid command line or configuration
+  3  the data directory is locked, read-only or corrupt, belongs to another
+     node or cluster, or has a newer format
+  4  a listener address is in use or cannot be bound
+  5  a write or fsync of the journal, a partition log or the metadata log failed
+  6  internal error
+  7  another process is registered with this node.id, or the node was removed
+     from the cluster";
+
+/// The whole command line, also for completions.
+fn command(version: &'static str) -> Command {
+    let command = Command::new("chronik")
+        .about(ABOUT)
+        .version(version)
+        .after_help(EXIT_CODES)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(start::command())
+        .subcommand(health::command())
+        .subcommand(topic::command())
+        .subcommand(produce::command())
+        .subcommand(consume::command())
+        .subcommand(group::command())
+        .subcommand(txn::command())
+        .subcommand(cluster::command())
+        .subcommand(user::command())
+        .subcommand(acl::command())
+        .subcommand(quota::command())
+        .subcommand(profile::command())
+        .subcommand(log::command())
+        .subcommand(config::command())
+        .subcommand(tls::command())
+        .subcommand(bench::command())
+        .subcommand(verify::command())
+        .subcommand(completions::command())
+        .subcommand(man::command());
+    connection::with_options(command)
+}
+
+/// Parses and runs; every error is one line on standard error.
+pub fn run(args: Vec<OsString>, server: &Server) -> ExitCode {
+    let matches = match command(server.version).try_get_matches_from(args) {
+        Ok(matches) => matches,
+        Err(error) => {
+            let code = if error.use_stderr() {
+                Code::Usage
+            } else {
+                Code::Success
+            };
+            // A closed pipe is no reason to fail.
+            let _ = error.print();
+            return exit(code);
+        }
+    };
+    match dispatch(&matches, server) {
+        Ok(()) => exit(Code::Success),
+        // The reader of standard output has gone.
+        Err(failure) if failure.code == Code::Success => exit(Code::Success),
+        Err(failure) => {
+            output::note(&format!("chronik: {}", failure.message));
+            exit(failure.code)
+        }
+    }
+}
+
+fn exit(code: Code) -> ExitCode {
+    ExitCode::from(code as u8)
+}
+
+fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
+    match matches.subcommand() {
+        Some(("start", args)) => start::run(args, server),
+        Some(("health", args)) => health::run(args),
+        Some(("topic", args)) => topic::run(args),
+        Some(("produce", args)) => produce::run(args),
+        Some(("consume", args)) => consume::run(args),
+        Some(("group", args)) => group::run(args),
+        Some(("txn", args)) => txn::run(args),
+        Some(("cluster", args)) => cluster::run_command(args),
+        Some(("user", args)) => user::run(args),
+        Some(("acl", args)) => acl::run(args),
+        Some(("quota", args)) => quota::run(args),
+        Some(("profile", args)) => profile::run(args),
+        Some(("log", args)) => log::run(args),
+        Some(("config", args)) => config::run(args, server),
+        Some(("tls", args)) => tls::run(args),
+        Some(("bench", args)) => bench::run(args),
+        Some(("verify", args)) => verify::run(args),
+        Some(("completions", args)) => completions::run(args, command(server.version)),
+        Some(("man", args)) => man::run(args, command(server.version)),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}

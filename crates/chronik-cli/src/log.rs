@@ -1,0 +1,136 @@
+//! `chronik log dump|check PATH`: looks into the files of a stopped node, and changes nothing.
+
+use std::path::Path;
+
+use chronik_io::ExitCode;
+use chronik_io::fs::RealDisk;
+use chronik_log::inspect::{Inspection, inspect};
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use super::output::{Output, json_flag};
+use super::{Failure, Outcome};
+
+pub(crate) fn command() -> Command {
+    let path = || {
+        Arg::new("PATH")
+            .required(true)
+            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory containing such files")
+    };
+    Command::new("log")
+        .about("Inspect the log segments and journal of a stopped node (read-only)")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(
+            Command::new("dump")
+                .about("Print one line per record batch, index entry and journal record")
+                .arg(path())
+                .arg(json_flag().help("Print each line as JSON, with the keys file and entry")),
+        )
+        .subcommand(
+            Command::new("check")
+                .about("Verify checksums and ordering; report the first corrupt byte of each file")
+                .after_help("Exit codes: 0 no corruption found; 3 at least one file is corrupt.")
+                .arg(path())
+                .arg(json_flag()),
+        )
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let (print, args) = match args.subcommand() {
+        Some(("dump", args)) => (true, args),
+        Some(("check", args)) => (false, args),
+        _ => unreachable!("clap requires one of the subcommands"),
+    };
+    let path: &String = args.get_one("PATH").expect("clap requires the path");
+    let mut out = Output::new();
+    let (as_json, mut file) = (args.get_flag("json"), String::new());
+    let inspection = look(Path::new(path), |line| match (print, as_json) {
+        (false, _) => Ok(()),
+        (true, false) => out.line(line),
+        // The entries of a file are indented below its name.
+        (true, true) if line.starts_with("  ") => {
+            out.json(&json!({ "file": file, "entry": line.trim_start() }))
+        }
+        (true, true) => {
+            file = line.strip_suffix(':').unwrap_or(line).to_owned();
+            Ok(())
+        }
+    })?;
+    if !print && as_json {
+        let corrupt = inspection.damage.iter().map(|damage| {
+            json!({ "file": damage.path.to_string_lossy(), "position": damage.position, "reason": damage.reason })
+        });
+        out.json(&json!({ "files": inspection.files, "corrupt": corrupt.collect::<Vec<_>>() }))?;
+    } else if !print {
+        for damage in &inspection.damage {
+            out.line(&damage.to_string())?;
+        }
+        out.line(&format!("{} files checked", inspection.files))?;
+    }
+    out.flush()?;
+    match inspection.damage.len() {
+        0 => Ok(()),
+        count => Err(Failure::new(
+            ExitCode::DataDirectory,
+            format!("{path}: {count} corrupt files"),
+        )),
+    }
+}
+
+/// Reads everything under `path`, a line at a time.
+fn look(path: &Path, mut line: impl FnMut(&str) -> Outcome) -> Result<Inspection, Failure> {
+    let shown = path.display();
+    if let Err(error) = std::fs::metadata(path) {
+        return Err(Failure::new(
+            ExitCode::Failure,
+            format!("cannot read {shown}: {error}"),
+        ));
+    }
+    let mut outcome = Ok(());
+    let mut each = |text: &str| {
+        if outcome.is_ok() {
+            outcome = line(text);
+        }
+    };
+    let inspection = inspect(&RealDisk::new(), path, &mut each)
+        .map_err(|error| Failure::new(ExitCode::DataDirectory, error.to_string()))?;
+    outcome?;
+    if inspection.files == 0 {
+        return Err(Failure::new(
+            ExitCode::Failure,
+            format!(
+                "{shown} contains no log files: pass a partition directory, the journal directory or a file"
+            ),
+        ));
+    }
+    Ok(inspection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn silent(path: &Path) -> Result<Inspection, Failure> {
+        look(path, |_| Ok(()))
+    }
+
+    #[test]
+    fn a_path_without_log_files_says_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let failure = silent(dir.path()).unwrap_err();
+        assert!(failure.message.contains("contains no log files"));
+        let failure = silent(&dir.path().join("missing")).unwrap_err();
+        assert!(failure.message.contains("cannot read"));
+    }
+
+    #[test]
+    fn damage_is_found_and_sound_files_pass() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("00000000000000000000.index"), [0; 8]).unwrap();
+        assert_eq!(silent(dir.path()).unwrap().damage, []);
+        std::fs::write(dir.path().join("00000000000000000000.log"), [7; 100]).unwrap();
+        let inspection = silent(dir.path()).unwrap();
+        assert_eq!((inspection.files, inspection.damage.len()), (2, 1));
+    }
+}

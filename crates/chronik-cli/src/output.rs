@@ -1,0 +1,241 @@
+//! Standard output: buffered, and ending quietly when nobody reads it any more.
+//!
+//! Keeps: a closed pipe (`| head`) is no failure and prints nothing; every other failure to write
+//! is reported. Lines and tables never pass a client's control characters to the terminal. Absent: colours.
+
+use std::borrow::Cow;
+use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
+
+use chronik_io::ExitCode;
+use chronik_types::NodeId;
+use clap::{Arg, ArgAction, ArgMatches};
+use comfy_table::{CellAlignment, Table, presets};
+use serde_json::json;
+
+use super::{Failure, Outcome};
+
+/// Standard output.
+pub(crate) struct Output {
+    writer: BufWriter<Stdout>,
+    /// Whether a closed pipe ends the process at once.
+    exits_when_closed: bool,
+}
+
+impl Output {
+    pub(crate) fn new() -> Self {
+        Self {
+            writer: BufWriter::with_capacity(1 << 16, io::stdout()),
+            exits_when_closed: true,
+        }
+    }
+
+    /// For a command that must clean up: a closed pipe is a [`Failure`] with the exit code 0.
+    pub(crate) fn with_clean_up() -> Self {
+        Self {
+            exits_when_closed: false,
+            ..Self::new()
+        }
+    }
+
+    /// Writes bytes as they are.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        check(self.writer.write_all(bytes), self.exits_when_closed)
+    }
+
+    /// Writes a line, or several. Other control characters are escaped.
+    pub(crate) fn line(&mut self, line: &str) -> Result<(), Failure> {
+        self.bytes(escape(line, &['\n', '\t']).as_bytes())?;
+        self.bytes(b"\n")
+    }
+
+    /// Writes a line of JSON.
+    pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), Failure> {
+        self.bytes(json_line(value)?.as_bytes())
+    }
+
+    /// Makes everything so far visible.
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+        check(self.writer.flush(), self.exits_when_closed)
+    }
+}
+
+/// A line of JSON, with its line end.
+pub(crate) fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
+    let text = serde_json::to_string(value)
+        .map_err(|error| Failure::new(ExitCode::Failure, format!("cannot write JSON: {error}")))?;
+    Ok(escape(&text, &['\n', '\t']).into_owned() + "\n")
+}
+
+/// The flag that [`result`] reads.
+pub(crate) fn json_flag() -> Arg {
+    Arg::new("json")
+        .long("json")
+        .action(ArgAction::SetTrue)
+        .help("Print one line of JSON")
+}
+
+/// Prints the result of deleting each of several topics or groups, and fails if one failed. `Ok(false)`
+/// is one that did not exist.
+pub(crate) fn deletions(
+    args: &ArgMatches,
+    kind: &str,
+    results: &[(&String, Result<bool, String>)],
+) -> Outcome {
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        let rows = results.iter().map(|(name, result)| {
+            json!({ kind: name, "deleted": *result == Ok(true), "error": result.as_ref().err() })
+        });
+        out.json(&rows.collect::<Vec<_>>())?;
+    } else {
+        for (name, result) in results {
+            match result {
+                Ok(true) => out.line(&format!("deleted {kind} {name}"))?,
+                Ok(false) => out.line(&format!("{kind} {name} does not exist"))?,
+                Err(_) => {}
+            }
+        }
+    }
+    out.flush()?;
+    let failures = results
+        .iter()
+        .filter_map(|(_, result)| result.clone().err());
+    let failures: Vec<String> = failures.collect();
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(ExitCode::Failure, failures.join("; "))),
+    }
+}
+
+/// Prints the whole result of a command that has `--json`.
+pub(crate) fn result(args: &ArgMatches, json: &serde_json::Value, text: &str) -> Outcome {
+    let mut out = Output::new();
+    match args.get_flag("json") {
+        true => out.json(json)?,
+        false => out.line(text)?,
+    }
+    out.flush()
+}
+
+/// As [`result`], with a line for each warning, or the key `warnings`.
+pub(crate) fn result_with_warnings(
+    args: &ArgMatches,
+    mut json: serde_json::Value,
+    text: &str,
+    warnings: &[String],
+) -> Outcome {
+    json["warnings"] = json!(warnings);
+    let lines = std::iter::once(text).chain(warnings.iter().map(String::as_str));
+    result(args, &json, &lines.collect::<Vec<_>>().join("\n"))
+}
+
+/// Writes to standard error. If that is closed, there is nowhere left to report it.
+pub(crate) fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", escape(line, &['\n', '\t']));
+}
+
+/// A name that a client chose, safe to print within a line.
+pub(crate) fn printable(text: &str) -> Cow<'_, str> {
+    escape(text, &[])
+}
+
+/// Escapes control characters and bidirectional overrides as JSON does, so that JSON keeps its meaning.
+fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
+    let is_unsafe = |c: char| {
+        (c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
+            && !allowed.contains(&c)
+    };
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::new();
+    for c in text.chars() {
+        match c {
+            c if !is_unsafe(c) => escaped.push(c),
+            '\n' | '\r' | '\t' => escaped.extend(c.escape_default()),
+            c => escaped += &format!("\\u{:04x}", u32::from(c)),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+fn check(written: io::Result<()>, exits_when_closed: bool) -> Result<(), Failure> {
+    match written {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => match exits_when_closed {
+            true => std::process::exit(0),
+            false => Err(Failure::new(ExitCode::Success, "standard output is closed")),
+        },
+        Err(error) => Err(Failure::new(
+            ExitCode::Failure,
+            format!("cannot write to standard output: {error}"),
+        )),
+    }
+}
+
+/// A table without lines; the columns in `right` hold numbers.
+pub(crate) fn table(
+    header: &[&str],
+    right: &[usize],
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING);
+    table.set_header(header);
+    for row in rows {
+        table.add_row(row.iter().map(|cell| printable(cell)));
+    }
+    for (index, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if right.contains(&index) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table.trim_fmt()
+}
+
+/// Bytes for people: `1.5 KiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+    // A tenth of a unit is what is shown.
+    let mut tenths = u128::from(bytes) * 10 / 1024;
+    let mut unit = 0;
+    while tenths >= 10_240 && unit + 1 < UNITS.len() {
+        tenths /= 1024;
+        unit += 1;
+    }
+    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+}
+
+/// Nodes by their ids, as `1,2,3`.
+pub(crate) fn node_ids(nodes: impl IntoIterator<Item = NodeId>) -> String {
+    let ids: Vec<_> = nodes.into_iter().map(|node| node.to_string()).collect();
+    ids.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_written_with_one_digit_after_the_point() {
+        assert_eq!(size(0), "0 B");
+        assert_eq!(size(1023), "1023 B");
+        assert_eq!(size(1536), "1.5 KiB");
+        assert_eq!(size(1 << 30), "1.0 GiB");
+        assert_eq!(size(u64::MAX), "16383.9 PiB");
+    }
+
+    #[test]
+    fn tables_have_aligned_columns_and_no_spaces_at_the_end() {
+        let rows = [
+            vec!["a".into(), "1".into()],
+            vec!["long".into(), "20".into()],
+        ];
+        let text = table(&["NAME", "N"], &[1], rows);
+        assert_eq!(text, "NAME   N\na      1\nlong  20");
+    }
+}

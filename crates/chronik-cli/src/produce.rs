@@ -1,0 +1,527 @@
+//! `chronik produce TOPIC`: lines, files or JSON from standard input become records.
+//!
+//! Keeps: exit 0 only after every record was acknowledged; otherwise the first line that was not
+//! is named, and how many others were. Reading stops at the first failure. A thread of its own
+//! reads standard input, since it blocks. Absent: transactions, and schemas.
+
+mod input;
+
+use std::io::{BufRead, BufReader, IsTerminal};
+use std::time::Duration;
+
+use chronik_client::{
+    Acks, Client, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
+};
+use chronik_io::{Clock, ExitCode};
+use chronik_protocol::{Codec, RecordHeader};
+use chronik_settings::nearest;
+use chronik_types::{PartitionId, Timestamp};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::format::unescape;
+use super::load_test::value;
+use super::record_json::Given;
+use super::time::parse_duration;
+use super::{Failure, Outcome, cluster};
+use input::{Input, LineFormat, Piece, Place};
+
+/// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
+const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// Added to `--timeout`, so that the client can report the cause of its own timeout first.
+const GRACE: Duration = Duration::from_millis(250);
+/// The longest that the note on a similar topic may delay the first record.
+const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) fn command() -> Command {
+    Command::new("produce")
+        .about("Produce records from standard input (text or JSON lines) or from files")
+        .after_help(
+            "Each input line becomes one record. Examples:\n  \
+             echo hello | chronik produce greetings\n  \
+             echo 'user-1:login' | chronik produce events --key-separator :\n  \
+             chronik consume a --from-beginning --json | chronik produce b --json\n\
+             JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
+             all fields are optional. Use key_base64 and value_base64 for binary data. \
+             A key or value that is an object, array, number or boolean is produced as its JSON text. \
+             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another.\n\
+             Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
+        )
+        .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and auto.create.topics.enable is true"))
+        .arg(
+            Arg::new("key-separator")
+                .long("key-separator")
+                .short('K')
+                .value_name("TEXT")
+                .value_parser(|text: &str| unescape(text))
+                .conflicts_with_all(["json", "file"])
+                .help("Separator between key and value in each line; a line without it is an error, unless it is blank"),
+        )
+        .arg(
+            Arg::new("key")
+                .long("key")
+                .short('k')
+                .value_name("TEXT")
+                .conflicts_with_all(["json", "key-separator"])
+                .help("Key for all records"),
+        )
+        .arg(
+            Arg::new("partition")
+                .long("partition")
+                .short('p')
+                .value_name("N")
+                .value_parser(value_parser!(i32).range(0..))
+                .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread over the partitions]"),
+        )
+        .arg(
+            Arg::new("compression")
+                .long("compression")
+                .short('z')
+                .value_name("CODEC")
+                .default_value("none")
+                .value_parser(["none", "gzip", "snappy", "lz4", "zstd"])
+                .help("Compression codec for record batches"),
+        )
+        .arg(
+            Arg::new("acks")
+                .long("acks")
+                .value_name("0|1|all")
+                .default_value("all")
+                .value_parser(["0", "1", "all"])
+                .help("Required acknowledgements: 0 (none), 1 (the leader) or all (every replica in the ISR)"),
+        )
+        .arg(
+            Arg::new("file")
+                .long("file")
+                .value_name("PATH")
+                .action(ArgAction::Append)
+                .conflicts_with("json")
+                .help("Produce this whole file as one record instead of reading standard input; repeatable"),
+        )
+        .arg(
+            Arg::new("json")
+                .long("json")
+                .action(ArgAction::SetTrue)
+                .help("Read JSON lines, in the format of `chronik consume --json`"),
+        )
+        .arg(
+            Arg::new("null-value")
+                .long("null-value")
+                .value_name("TEXT")
+                .conflicts_with_all(["json", "file"])
+                .help("Produce a null value (a tombstone, in a compacted topic) when the value equals TEXT"),
+        )
+        .arg(
+            Arg::new("header")
+                .long("header")
+                .short('H')
+                .value_name("NAME=VALUE")
+                .action(ArgAction::Append)
+                .value_parser(parse_header)
+                .help("Header to add to every record; repeatable"),
+        )
+        .arg(
+            Arg::new("timeout")
+                .long("timeout")
+                .value_name("DURATION")
+                .default_value("30s")
+                .value_parser(parse_duration)
+                .help("Time limit for connecting, and for the delivery of each record, including retries"),
+        )
+        .arg(cluster::bootstrap())
+}
+
+fn parse_header(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    cluster::run(produce(args))
+}
+
+fn options(args: &ArgMatches) -> ProducerOptions {
+    let text = |name| args.get_one::<String>(name).map_or("", String::as_str);
+    let acks = match text("acks") {
+        "0" => Acks::None,
+        "1" => Acks::Leader,
+        _ => Acks::All,
+    };
+    let named = |codec: &&Codec| codec.name() == text("compression");
+    let timeout: Option<&Duration> = args.get_one("timeout");
+    ProducerOptions {
+        acks,
+        idempotent: acks == Acks::All,
+        codec: Codec::ALL.iter().find(named).copied().unwrap_or_default(),
+        batch_bytes: 128 << 10,
+        linger: Duration::from_millis(5),
+        delivery_timeout: timeout.copied().expect("clap has a default"),
+        missing: IfMissing::Create,
+        ..ProducerOptions::default()
+    }
+}
+
+fn input(args: &ArgMatches) -> Input {
+    let text = |name| args.get_one::<String>(name).cloned();
+    if let Some(paths) = args.get_many::<String>("file") {
+        return Input::Files(paths.cloned().collect());
+    }
+    Input::Lines(match args.get_flag("json") {
+        true => LineFormat::Json,
+        false => LineFormat::Text {
+            separator: text("key-separator"),
+            null: text("null-value"),
+        },
+    })
+}
+
+/// What every record gets.
+struct Common {
+    key: Option<String>,
+    partition: Option<i32>,
+    headers: Vec<RecordHeader>,
+}
+
+impl Common {
+    fn new(args: &ArgMatches) -> Self {
+        let header = |(name, value): &(String, String)| RecordHeader {
+            key: name.clone().into(),
+            value: Some(value.clone().into()),
+        };
+        let headers = args.get_many::<(String, String)>("header");
+        Self {
+            key: args.get_one("key").cloned(),
+            partition: args.get_one("partition").copied(),
+            headers: headers.into_iter().flatten().map(header).collect(),
+        }
+    }
+
+    fn apply(&self, given: Given, now: i64) -> (Option<PartitionId>, ProducerRecord) {
+        let mut headers = given.headers;
+        headers.extend(self.headers.iter().cloned());
+        let key = self.key.clone().map(Into::into);
+        let record = ProducerRecord {
+            timestamp: Timestamp::from_millis(given.timestamp.unwrap_or(now)),
+            key: given.key.or(key),
+            value: given.value,
+            headers,
+        };
+        let partition = given.partition.or(self.partition);
+        (partition.map(PartitionId::new), record)
+    }
+}
+
+/// How it went.
+#[derive(Default)]
+struct Summary {
+    acknowledged: u64,
+    failed: u64,
+    /// The first failure.
+    first: Option<(Place, String)>,
+}
+
+impl Summary {
+    fn fail(&mut self, place: Place, reason: String) {
+        self.failed += 1;
+        self.first.get_or_insert((place, reason));
+    }
+}
+
+async fn produce(args: &ArgMatches) -> Outcome {
+    let options = options(args);
+    let limit = options.delivery_timeout.max(ATTEMPT_MIN);
+    let target = cluster::target(args)?;
+    let connect = async {
+        let client = cluster::connect_within(&target, limit).await?;
+        let producer = Producer::new(client.clone(), options).await;
+        Ok::<_, Failure>((producer.map_err(cluster::explain)?, client))
+    };
+    let connected = timeout(limit + GRACE, connect).await;
+    let (producer, client) =
+        connected.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
+    let topic: String = value(args, "TOPIC");
+    let _ = timeout(NOTE_WAIT_MAX, note_similar_topic(&client, &topic)).await;
+    let (failed, mut has_failed) = watch::channel(false);
+    let is_failed = has_failed.clone();
+    let (collected, deliveries) = mpsc::unbounded_channel();
+    let collector = tokio::spawn(collect(deliveries, limit, failed));
+    let stopped = tokio::select! {
+        // A failure also ends the wait for more input.
+        _ = has_failed.changed() => Ok(()),
+        sent = send_all(args, &topic, &producer, limit, &collected, &is_failed) => sent,
+    };
+    drop(collected);
+    let mut summary = collector.await.map_err(|error| {
+        Failure::new(
+            ExitCode::Internal,
+            format!("cannot collect the delivery results: {error}"),
+        )
+    })?;
+    if let Err((place, reason)) = stopped {
+        summary.fail(place, reason);
+    }
+    report(summary)
+}
+
+/// The first record creates a missing topic, also a mistyped one. Errors are left to the producer.
+async fn note_similar_topic(client: &Client, topic: &str) {
+    if client.has_topic(topic).await.unwrap_or(true) {
+        return;
+    }
+    let known = client.all_topics().await.unwrap_or_default();
+    let similar = nearest(topic, known.keys().map(String::as_str));
+    // Another client may have created the topic meanwhile.
+    if let Some(similar) = similar.filter(|similar| *similar != topic) {
+        super::output::note(&format!(
+            "note: topic {topic} does not exist yet; did you mean {similar}?"
+        ));
+    }
+}
+
+fn timed_out(limit: Duration) -> String {
+    format!("the cluster did not respond within {limit:?} (--timeout)")
+}
+
+/// A record that the producer has accepted, and when.
+type Sent = (Place, Instant, Delivery);
+
+/// Hands the input to the producer, up to the first line that fails.
+async fn send_all(
+    args: &ArgMatches,
+    topic: &str,
+    producer: &Producer,
+    limit: Duration,
+    collected: &mpsc::UnboundedSender<Sent>,
+    is_failed: &watch::Receiver<bool>,
+) -> Result<(), (Place, String)> {
+    let (common, input, clock) = (Common::new(args), input(args), Clock::real());
+    let mut pieces = read(&input);
+    let mut is_first = true;
+    while let Some(batch) = pieces.recv().await {
+        for (place, piece) in batch {
+            // Input after a failure is not written, because the order would not be the input's.
+            if *is_failed.borrow() {
+                return Ok(());
+            }
+            let now = clock.wall().as_millis();
+            let given = match piece.and_then(|piece| input.record(&piece, now)) {
+                Ok(None) => continue,
+                Ok(Some(given)) => given,
+                Err(reason) => return Err((place, reason)),
+            };
+            let sending = send(producer, topic, &common, given, now);
+            // The first record waits for the topic's metadata, and later ones only for earlier records.
+            let sent = match std::mem::take(&mut is_first) {
+                true => timeout(limit + GRACE, sending).await,
+                false => Ok(sending.await),
+            };
+            match sent {
+                // The collector lives until this end is dropped.
+                Ok(Ok(delivery)) => drop(collected.send((place, Instant::now(), delivery))),
+                Ok(Err(error)) => return Err((place, cluster::words(&error))),
+                Err(_) => return Err((place, timed_out(limit))),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A consumed record whose partition this topic lacks goes to `--partition`, or by its key. Records
+/// without a key that shared a partition still do, so that they keep their order.
+async fn send(
+    producer: &Producer,
+    topic: &str,
+    common: &Common,
+    given: Given,
+    now: i64,
+) -> Result<Delivery, ClientError> {
+    let consumed_from = given.partition.filter(|id| given.is_consumed && *id >= 0);
+    let (partition, record) = common.apply(given, now);
+    let Some(consumed_from) = consumed_from else {
+        return producer.send(topic, partition, record).await;
+    };
+    match producer.send(topic, partition, record.clone()).await {
+        Err(ClientError::UnknownPartition { count, .. }) => {
+            let folded = i32::try_from(count).ok().filter(|_| record.key.is_none());
+            let folded = folded.and_then(|count| consumed_from.checked_rem(count));
+            let partition = common.partition.or(folded).map(PartitionId::new);
+            producer.send(topic, partition, record).await
+        }
+        sent => sent,
+    }
+}
+
+/// Waits for each record's result, in order. The time that a record queues behind others that are
+/// being acknowledged does not count against `limit`.
+async fn collect(
+    mut deliveries: mpsc::UnboundedReceiver<Sent>,
+    limit: Duration,
+    failed: watch::Sender<bool>,
+) -> Summary {
+    let mut summary = Summary::default();
+    let mut since = Instant::now();
+    while let Some((place, sent_at, delivery)) = deliveries.recv().await {
+        if summary.first.is_none() {
+            since = since.max(sent_at);
+        }
+        let (reason, maybe_written) = match timeout_at(since + limit + GRACE, delivery).await {
+            Ok(Ok(_)) => {
+                summary.acknowledged += 1;
+                since = Instant::now();
+                continue;
+            }
+            Ok(Err(error)) => (cluster::words(&error.cause), error.maybe_written),
+            Err(_) => (timed_out(limit), true),
+        };
+        failed.send_replace(true);
+        let unsure = match maybe_written {
+            true => "; the record may still have been written",
+            false => "",
+        };
+        summary.fail(place, format!("{reason}{unsure}"));
+    }
+    summary
+}
+
+fn report(summary: Summary) -> Outcome {
+    let Summary {
+        acknowledged,
+        failed,
+        first,
+    } = summary;
+    match first {
+        None => {
+            if std::io::stderr().is_terminal() {
+                super::output::note(&format!("{acknowledged} records produced"));
+            }
+            Ok(())
+        }
+        Some((place, reason)) => Err(Failure::new(
+            ExitCode::Failure,
+            format!("{place}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
+        )),
+    }
+}
+
+/// Pieces of input as they come: as many as are there without waiting.
+type Pieces = mpsc::Receiver<Vec<(Place, Result<Piece, String>)>>;
+
+/// Starts a thread that reads; it ends with its input, or when nobody wants more.
+fn read(input: &Input) -> Pieces {
+    let (sender, pieces) = mpsc::channel(4);
+    match input {
+        Input::Lines(_) => {
+            std::thread::spawn(move || read_lines(&sender));
+        }
+        Input::Files(paths) => {
+            let paths = paths.clone();
+            std::thread::spawn(move || {
+                for path in paths {
+                    let piece =
+                        std::fs::read(&path).map_err(|error| format!("cannot read: {error}"));
+                    if sender
+                        .blocking_send(vec![(Place::File(path), piece)])
+                        .is_err()
+                    {
+                        return;
+                    }
+                }
+            });
+        }
+    }
+    pieces
+}
+
+fn read_lines(sender: &mpsc::Sender<Vec<(Place, Result<Piece, String>)>>) {
+    const AT_ONCE: usize = 1000;
+    let mut stdin = BufReader::with_capacity(1 << 18, std::io::stdin());
+    let mut pieces = Vec::new();
+    for number in 1.. {
+        let mut line = Vec::new();
+        let piece = match stdin.read_until(b'\n', &mut line) {
+            Ok(0) => break,
+            Ok(_) if number == 1 && line == input::BOM => break,
+            Ok(_) if number == 1 && line.starts_with(input::BOM) => {
+                Ok(input::without_line_end(line.split_off(input::BOM.len())))
+            }
+            Ok(_) => Ok(input::without_line_end(line)),
+            Err(error) => Err(format!("cannot read standard input: {error}")),
+        };
+        let ends = piece.is_err();
+        pieces.push((Place::Line(number), piece));
+        // The next read might wait for somebody to type.
+        let waits = !stdin.buffer().contains(&b'\n');
+        if waits || ends || pieces.len() >= AT_ONCE {
+            let full = std::mem::take(&mut pieces);
+            if sender.blocking_send(full).is_err() || ends {
+                return;
+            }
+        }
+    }
+    let _ = sender.blocking_send(pieces);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(args: &[&str]) -> Result<ArgMatches, clap::Error> {
+        let args = ["produce", "t"].iter().chain(args);
+        command().try_get_matches_from(args)
+    }
+
+    #[test]
+    fn only_acks_all_is_idempotent() {
+        assert!(options(&parse(&[]).unwrap()).idempotent);
+        let args = parse(&["--acks", "1", "--compression", "zstd"]).unwrap();
+        let options = options(&args);
+        assert_eq!((options.acks, options.idempotent), (Acks::Leader, false));
+        assert_eq!(options.codec, Codec::Zstd);
+    }
+
+    #[test]
+    fn options_that_exclude_each_other_are_refused() {
+        assert!(parse(&["--json", "--key-separator", ":"]).is_err());
+        assert!(parse(&["--json", "--file", "x"]).is_err());
+        assert!(parse(&["--partition", "-1"]).is_err());
+        assert!(parse(&["--header", "novalue"]).is_err());
+        assert!(parse(&["--timeout", "5"]).is_err());
+    }
+
+    #[test]
+    fn what_a_line_says_goes_before_what_every_record_gets() {
+        let args = parse(&["--key", "k", "--partition", "1", "--header", "a=b=c"]).unwrap();
+        let common = Common::new(&args);
+        let (partition, record) = common.apply(Given::default(), 7);
+        assert_eq!(partition, Some(PartitionId::new(1)));
+        assert_eq!(record.key.as_deref(), Some(&b"k"[..]));
+        assert_eq!(record.timestamp.as_millis(), 7);
+        assert_eq!(record.headers[0].value.as_deref(), Some(&b"b=c"[..]));
+        let given = Given {
+            partition: Some(2),
+            timestamp: Some(1),
+            key: Some("own".into()),
+            ..Given::default()
+        };
+        let (partition, record) = common.apply(given, 7);
+        assert_eq!(partition, Some(PartitionId::new(2)));
+        assert_eq!(record.key.as_deref(), Some(&b"own"[..]));
+        assert_eq!(record.timestamp.as_millis(), 1);
+    }
+
+    #[test]
+    fn the_first_failure_is_named_with_how_many_there_were() {
+        let mut summary = Summary {
+            acknowledged: 5,
+            ..Summary::default()
+        };
+        summary.fail(Place::Line(6), "too large".into());
+        summary.fail(Place::Line(7), "other".into());
+        let failure = report(summary).unwrap_err();
+        assert_eq!(
+            failure.message,
+            "line 6: too large (5 records acknowledged, 2 failed)"
+        );
+    }
+}

@@ -1,0 +1,84 @@
+//! `chronik start`: reads the settings of a node, which the binary then runs.
+
+mod summary;
+
+use chronik_io::ExitCode;
+use chronik_settings::{NodeConfig, Source};
+use clap::{ArgMatches, Command};
+use tempfile::TempDir;
+
+pub use self::summary::Summary;
+use super::given::{self, Configured, Given, with_settings};
+use super::load_test::flag;
+use super::{Failure, Outcome, Server};
+
+/// A node to run.
+pub struct Start {
+    /// Its validated settings.
+    pub config: NodeConfig,
+    /// Warnings about the settings, to be logged once logging has started.
+    pub remarks: Vec<String>,
+    /// Printed when the node is ready.
+    pub summary: Summary,
+}
+
+pub(crate) fn command() -> Command {
+    let command = Command::new("start")
+        .about("Start a node (broker and controller)")
+        .after_help(
+            "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration file, defaults. \
+             `chronik config reference` lists all settings; `chronik config check` validates a file.",
+        )
+        .arg(given::file_option())
+        .arg(flag(
+            "dev",
+            "For development and tests: use a temporary data directory unless one is set, let consumer groups start without a delay, and print the addresses when ready",
+        ))
+        .arg(flag(
+            "json",
+            "When ready, print the addresses as one line of JSON to standard output",
+        ));
+    with_settings(command)
+}
+
+pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
+    let file = args.get_one::<String>("config").map(String::as_str);
+    let defaults = match args.get_flag("dev") {
+        true => development_defaults(),
+        false => Given::new(),
+    };
+    let Configured {
+        mut config,
+        remarks,
+        ..
+    } = given::read_with_defaults(file, args, defaults)?;
+    // The directory is deleted when this is dropped, after the node has stopped.
+    let temporary = match args.get_flag("dev") && config.given("log.dirs").is_none() {
+        true => Some(use_temporary_directory(&mut config)?),
+        false => None,
+    };
+    let summary = Summary::new(args, &config, temporary.is_some());
+    (server.run)(Start {
+        config,
+        remarks,
+        summary,
+    })
+}
+
+fn development_defaults() -> Given {
+    let name = "group.initial.rebalance.delay.ms";
+    vec![(name.to_owned(), "0".to_owned(), Source::Flag)]
+}
+
+fn use_temporary_directory(config: &mut NodeConfig) -> Result<TempDir, Failure> {
+    let dir = TempDir::with_prefix("chronik-dev-").map_err(|error| {
+        let text = format!(
+            "cannot create a temporary data directory: {error}; set TMPDIR, or pass --data-dir DIR"
+        );
+        Failure::new(ExitCode::DataDirectory, text)
+    })?;
+    config.data_dir = dir.path().join("data");
+    let value = (config.data_dir.display().to_string(), Source::Flag);
+    config.values.insert("log.dirs".to_owned(), value);
+    Ok(dir)
+}

@@ -1,0 +1,76 @@
+//! The addresses that `chronik start --dev` and `--json` print once the node is ready.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use chronik_settings::NodeConfig;
+use clap::ArgMatches;
+use serde_json::json;
+
+use super::super::output::Output;
+
+/// The parts of the summary that are known before the start.
+pub struct Summary {
+    is_wanted: bool,
+    as_json: bool,
+    node_id: i32,
+    data_dir: String,
+    is_temporary: bool,
+    http_scheme: &'static str,
+}
+
+impl Summary {
+    pub(super) fn new(args: &ArgMatches, config: &NodeConfig, is_temporary: bool) -> Self {
+        Self {
+            is_wanted: args.get_flag("dev") || args.get_flag("json"),
+            as_json: args.get_flag("json"),
+            node_id: config.node_id.get(),
+            data_dir: config.data_dir.display().to_string(),
+            is_temporary,
+            http_scheme: if config.http_tls { "https" } else { "http" },
+        }
+    }
+
+    /// Prints the addresses that the node listens on, if the command line asks for them.
+    pub fn print(&self, kafka: &[SocketAddr], http: Option<SocketAddr>) {
+        if !self.is_wanted {
+            return;
+        }
+        let kafka = kafka.iter().copied().map(local);
+        let kafka: Vec<_> = kafka.collect();
+        let http = http.map(|address| format!("{}://{}", self.http_scheme, local(address)));
+        let mut out = Output::with_clean_up();
+        let written = match self.as_json {
+            true => out.json(&json!({
+                "node_id": self.node_id,
+                "kafka": kafka,
+                "http": http,
+                "data_dir": self.data_dir,
+                "temporary": self.is_temporary,
+            })),
+            false => out.line(&self.text(&kafka, http.as_deref())),
+        };
+        // The node keeps running if standard output is closed.
+        let _ = written.and_then(|()| out.flush());
+    }
+
+    fn text(&self, kafka: &[String], http: Option<&str>) -> String {
+        let fate = match self.is_temporary {
+            true => " (deleted when the node stops)",
+            false => "",
+        };
+        format!(
+            "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}",
+            kafka.join(", "),
+            http.unwrap_or("disabled"),
+            self.data_dir
+        )
+    }
+}
+
+/// The address that a client on this machine connects to. A wildcard listener accepts both families.
+fn local(mut address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    address.to_string()
+}

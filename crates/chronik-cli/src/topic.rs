@@ -1,0 +1,414 @@
+//! `chronik topic create|list|describe|alter|trim|delete`.
+//!
+//! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
+
+mod describe;
+mod trim;
+
+use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
+use chronik_settings::Scope;
+use chronik_types::ErrorCode;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use serde_json::json;
+
+use super::config::remarks;
+use super::output::{self, Output, table};
+use super::{Outcome, cluster};
+use cluster::explain;
+use cluster::operate::{self, Mode};
+
+pub(crate) fn command() -> Command {
+    Command::new("topic")
+        .about("Create, list, describe, alter, trim and delete topics")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(create_command())
+        .subcommand(
+            Command::new("list")
+                .about("List topics")
+                .arg(flag(
+                    "internal",
+                    "Include internal topics such as __consumer_offsets",
+                ))
+                .arg(json_flag())
+                .arg(cluster::bootstrap()),
+        )
+        .subcommand(
+            Command::new("describe")
+                .about("Show partitions, leaders, replicas, ISR, offsets, sizes and settings")
+                .arg(
+                    Arg::new("NAME")
+                        .num_args(0..)
+                        .help("Topics to describe [default: all except internal topics]"),
+                )
+                .arg(json_flag())
+                .arg(cluster::bootstrap()),
+        )
+        .subcommand(alter_command())
+        .subcommand(trim::command())
+        .subcommand(
+            Command::new("delete")
+                .about("Delete topics and all their records")
+                .arg(Arg::new("NAME").num_args(1..).required(true).help("Topics to delete"))
+                .arg(flag(
+                    "if-exists",
+                    "Do not fail if a topic does not exist",
+                ))
+                .arg(flag(
+                    "force",
+                    "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
+                ))
+                .arg(output::json_flag())
+                .arg(cluster::bootstrap()),
+        )
+}
+
+fn create_command() -> Command {
+    Command::new("create")
+        .about("Create a topic")
+        .after_help(
+            "Example: chronik topic create orders --partitions 6 --config retention.ms=86400000",
+        )
+        .arg(Arg::new("NAME").required(true).help("Topic name"))
+        .arg(partitions_arg(
+            "Number of partitions [default: the broker's num.partitions]",
+        ))
+        .arg(
+            Arg::new("replication-factor")
+                .long("replication-factor")
+                .short('r')
+                .value_name("N")
+                .value_parser(value_parser!(i16).range(1..))
+                .help("Number of replicas of each partition [default: the broker's default.replication.factor; if unset, the number of brokers, up to 3]"),
+        )
+        .arg(config_arg())
+        .arg(flag(
+            "if-not-exists",
+            "Do not fail if the topic already exists",
+        ))
+        .arg(output::json_flag())
+        .arg(cluster::bootstrap())
+}
+
+fn alter_command() -> Command {
+    // A refused change of the replication factor must not leave another change behind.
+    const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
+    let move_options = operate::move_options().into_iter();
+    Command::new("alter")
+        .about("Add partitions to a topic, or change its settings or its replication factor")
+        .arg(Arg::new("NAME").required(true).help("Topic name"))
+        .arg(partitions_arg(
+            "New total number of partitions; can only be increased",
+        ))
+        .arg(config_arg())
+        .arg(
+            Arg::new("delete-config")
+                .long("delete-config")
+                .value_name("NAME")
+                .action(ArgAction::Append)
+                .help("Remove a topic setting, reverting to the default; repeatable"),
+        )
+        .arg(
+            Arg::new("replication-factor")
+                .long("replication-factor")
+                .short('r')
+                .value_name("N")
+                .value_parser(value_parser!(i16).range(1..))
+                .conflicts_with_all(OTHER_CHANGES)
+                .help("New number of replicas of each partition; --dry-run, --wait and --timeout apply only to this change"),
+        )
+        .args(move_options.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
+        .arg(output::json_flag())
+        .group(
+            ArgGroup::new("change")
+                .args(OTHER_CHANGES)
+                .arg("replication-factor")
+                .multiple(true)
+                .required(true),
+        )
+        .arg(cluster::bootstrap())
+}
+
+fn flag(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .action(ArgAction::SetTrue)
+        .help(help)
+}
+
+fn json_flag() -> Arg {
+    flag("json", "Print one line of JSON instead of a table")
+}
+
+fn partitions_arg(help: &'static str) -> Arg {
+    Arg::new("partitions")
+        .long("partitions")
+        .short('p')
+        .value_name("N")
+        .value_parser(value_parser!(i32).range(1..))
+        .help(help)
+}
+
+fn config_arg() -> Arg {
+    Arg::new("config")
+        .long("config")
+        .short('c')
+        .value_name("NAME=VALUE")
+        .action(ArgAction::Append)
+        .value_parser(parse_config)
+        .help("Topic setting, such as cleanup.policy=compact; repeatable")
+}
+
+pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.trim().is_empty() => {
+            // The broker validates whatever is not a number with a unit.
+            let plain = chronik_settings::without_unit(name.trim(), value);
+            let value = plain.unwrap_or_else(|_| value.trim().to_owned());
+            Ok((name.trim().to_owned(), value))
+        }
+        _ => Err("expected NAME=VALUE".to_owned()),
+    }
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    match args.subcommand() {
+        Some(("create", args)) => cluster::run(create(args)),
+        Some(("list", args)) => cluster::run(list(args)),
+        Some(("describe", args)) => cluster::run(describe::run(args)),
+        Some(("alter", args)) => cluster::run(alter(args)),
+        Some(("trim", args)) => trim::run(args),
+        Some(("delete", args)) => cluster::run(delete(args)),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}
+
+fn name(args: &ArgMatches) -> String {
+    let name: &String = args.get_one("NAME").expect("clap requires the name");
+    name.clone()
+}
+
+fn configs(args: &ArgMatches) -> Vec<(String, String)> {
+    let given = args.get_many::<(String, String)>("config");
+    given.into_iter().flatten().cloned().collect()
+}
+
+async fn create(args: &ArgMatches) -> Outcome {
+    let topic = NewTopic {
+        name: name(args),
+        partitions: args.get_one("partitions").copied(),
+        replication_factor: args.get_one("replication-factor").copied(),
+        configs: configs(args),
+    };
+    let client = cluster::connect(args).await?;
+    let name = &topic.name;
+    let created = match client.create_topic(&topic).await {
+        Ok(created) => created,
+        Err(error)
+            if error.code() == Some(ErrorCode::TopicAlreadyExists)
+                && args.get_flag("if-not-exists") =>
+        {
+            let json = json!({ "topic": name, "created": false, "warnings": [] });
+            return output::result(args, &json, &format!("topic {name} already exists"));
+        }
+        Err(error) => return Err(explain(error)),
+    };
+    let known = created.partitions.zip(created.replication_factor);
+    let details = known.map_or_else(String::new, |(partitions, replicas)| {
+        format!(": partitions {partitions}, replication factor {replicas}")
+    });
+    let configs = topic.configs.iter().cloned();
+    let set: Vec<_> = configs
+        .map(|(name, value)| ConfigChange::Set(name, value))
+        .collect();
+    let json = json!({
+        "topic": name,
+        "created": true,
+        "partitions": created.partitions,
+        "replication_factor": created.replication_factor,
+    });
+    let text = format!("created topic {name}{details}");
+    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &set))
+}
+
+async fn list(args: &ArgMatches) -> Outcome {
+    let client = cluster::connect(args).await?;
+    let topics = client.all_topics().await.map_err(explain)?;
+    let shown = topics
+        .into_iter()
+        .filter(|(_, topic)| args.get_flag("internal") || !topic.internal)
+        .map(|(name, topic)| {
+            let first = topic.partitions.values().next();
+            let replicas = first.map_or(0, |partition| partition.replicas.len());
+            (name, topic, replicas)
+        });
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        let topics: Vec<_> = shown
+            .map(|(name, topic, replicas)| {
+                json!({
+                    "name": name,
+                    "id": topic.id.map(|id| id.to_string()),
+                    "partitions": topic.partitions.len(),
+                    "replication_factor": replicas,
+                    "internal": topic.internal,
+                })
+            })
+            .collect();
+        out.json(&topics)?;
+    } else {
+        let rows: Vec<_> = shown
+            .map(|(name, topic, replicas)| {
+                vec![
+                    name,
+                    topic.partitions.len().to_string(),
+                    replicas.to_string(),
+                ]
+            })
+            .collect();
+        if rows.is_empty() {
+            cluster::note_hidden(&client);
+            out.line("no topics; create one with `chronik topic create NAME`")?;
+        } else {
+            out.line(&table(
+                &["TOPIC", "PARTITIONS", "REPLICATION FACTOR"],
+                &[1, 2],
+                rows,
+            ))?;
+        }
+    }
+    out.flush()
+}
+
+async fn alter(args: &ArgMatches) -> Outcome {
+    let topic = name(args);
+    let set = configs(args).into_iter();
+    let mut changes: Vec<_> = set
+        .map(|(name, value)| ConfigChange::Set(name, value))
+        .collect();
+    let deleted = args
+        .get_many::<String>("delete-config")
+        .into_iter()
+        .flatten();
+    changes.extend(deleted.cloned().map(ConfigChange::Delete));
+    let client = cluster::connect(args).await?;
+    if let Err(error) = client.topic(&topic, IfMissing::Fail).await {
+        return Err(cluster::explain_existing(&client, &error).await);
+    }
+    if let Some(factor) = args.get_one::<i16>("replication-factor") {
+        let operation = Operation::SetReplicationFactor(topic, *factor);
+        return operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await;
+    }
+    // Settings first: they are refused as a whole, and more partitions cannot be taken back.
+    if !changes.is_empty() {
+        client
+            .alter_topic_configs(&topic, &changes)
+            .await
+            .map_err(explain)?;
+    }
+    if let Some(count) = args.get_one::<i32>("partitions") {
+        client
+            .create_partitions(&topic, *count)
+            .await
+            .map_err(explain)?;
+    }
+    let json = json!({ "topic": topic, "altered": true });
+    let text = format!("altered topic {topic}");
+    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &changes))
+}
+
+async fn delete(args: &ArgMatches) -> Outcome {
+    let names = args
+        .get_many::<String>("NAME")
+        .expect("clap requires a name");
+    let client = cluster::connect(args).await?;
+    let mut results = Vec::new();
+    for name in names {
+        let result = match lost_with(name).filter(|_| !args.get_flag("force")) {
+            Some(lost) => Err(format!(
+                "topic {name} is an internal topic: deleting it loses {lost}; pass --force to delete it anyway"
+            )),
+            None => delete_one(&client, name, args.get_flag("if-exists")).await,
+        };
+        results.push((name, result));
+    }
+    output::deletions(args, "topic", &results)
+}
+
+/// What an internal topic holds; `None` for all others.
+fn lost_with(topic: &str) -> Option<&'static str> {
+    match topic {
+        "__consumer_offsets" => Some("all consumer groups and their committed offsets"),
+        "__transaction_state" => Some("the state of all transactional producers"),
+        "__share_group_state" => Some("the state of all share groups"),
+        _ => None,
+    }
+}
+
+/// Returns whether the topic existed.
+async fn delete_one(client: &Client, name: &str, if_exists: bool) -> Result<bool, String> {
+    match client.delete_topic(name).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+            Err(cluster::words(&error))
+        }
+        Err(_) if if_exists => Ok(false),
+        Err(error) => {
+            let missing = cluster::explain_existing(client, &error).await.message;
+            Err(format!("{missing}; pass --if-exists to ignore this"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_may_contain_equals_signs() {
+        let parsed = parse_config("a = b=c").unwrap();
+        assert_eq!(parsed, ("a".to_owned(), "b=c".to_owned()));
+        assert_eq!(parse_config("retention.ms=7d").unwrap().1, "604800000");
+        assert!(parse_config("a").is_err());
+        assert!(parse_config("=b").is_err());
+    }
+
+    #[test]
+    fn every_internal_topic_says_what_would_be_lost() {
+        for name in [
+            "__consumer_offsets",
+            "__transaction_state",
+            "__share_group_state",
+            "__own",
+            "orders",
+        ] {
+            let topic = chronik_types::TopicName::new(name).unwrap();
+            assert_eq!(lost_with(name).is_some(), topic.is_internal(), "{name}");
+        }
+    }
+
+    #[test]
+    fn altering_nothing_is_refused() {
+        let parse = |args: &[&str]| command().try_get_matches_from(args);
+        assert!(parse(&["topic", "alter", "t"]).is_err());
+        assert!(parse(&["topic", "alter", "t", "--delete-config", "retention.ms"]).is_ok());
+        assert!(parse(&["topic", "alter", "t", "--partitions", "0"]).is_err());
+    }
+
+    #[test]
+    fn a_dry_run_is_refused_for_changes_that_have_none() {
+        let parse = |line: &str| command().try_get_matches_from(line.split(' '));
+        assert!(parse("topic alter t --replication-factor 2 --dry-run").is_ok());
+        assert!(parse("topic alter t --partitions 2 --dry-run").is_err());
+        assert!(parse("topic alter t --replication-factor 2 --config a=b").is_err());
+    }
+
+    #[test]
+    fn the_kafka_name_of_the_bootstrap_option_works_and_takes_several() {
+        let args = ["topic", "list", "--bootstrap-server", "a:1,b:2"];
+        let matches = command().try_get_matches_from(args).unwrap();
+        let (_, list) = matches.subcommand().unwrap();
+        let given: Vec<_> = list.get_many::<String>("bootstrap").unwrap().collect();
+        assert_eq!(given, ["a:1", "b:2"]);
+    }
+}

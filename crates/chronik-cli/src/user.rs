@@ -1,0 +1,266 @@
+//! `chronik user create|set-password|list|delete`: the users that log in with SCRAM or PLAIN.
+//!
+//! Absent: a flag with the password itself, because other users can read a command line.
+
+mod token;
+
+use std::num::NonZeroU32;
+
+use chronik_client::{Client, ScramCredentials, ScramMechanism, Secret};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use serde_json::{Value, json};
+
+use super::cluster::{self, explain};
+use super::connection::secret;
+use super::load_test::{failure, flag, option, usage, value};
+use super::output::{self, printable, table};
+use super::{Failure, Outcome};
+
+const PASSWORD_VARIABLE: &str = "CHRONIK_NEW_PASSWORD";
+const ITERATIONS: i32 = 4096;
+
+pub(crate) fn command() -> Command {
+    let name = Arg::new("NAME")
+        .required(true)
+        .value_parser(parse_name)
+        .help("User name");
+    let mechanism = |help| {
+        option("mechanism", "MECHANISM", help)
+            .action(ArgAction::Append)
+            .ignore_case(true)
+            .value_parser(ScramMechanism::ALL.map(ScramMechanism::name))
+    };
+    let password = [
+        option(
+            "password-file",
+            "FILE",
+            "File with the new password, or /dev/stdin [default: CHRONIK_NEW_PASSWORD, or a prompt]",
+        ),
+        option(
+            "iterations",
+            "N",
+            "Iterations of the password hash [default: 4096, or the credential's current number]",
+        )
+        .value_parser(value_parser!(i32).range(4096..=16384)),
+    ];
+    let commands = [
+        Command::new("create")
+            .about("Create a user with a password")
+            .arg(&name)
+            .args(&password)
+            .arg(mechanism("Credential to create [default: both]"))
+            .arg(flag(
+                "if-not-exists",
+                "Succeed without a change if the user exists",
+            )),
+        Command::new("set-password")
+            .about("Change the password of a user")
+            .arg(&name)
+            .args(&password)
+            .arg(mechanism(
+                "Credential to set [default: those that the user has]",
+            )),
+        Command::new("list").about("List the users and their SCRAM mechanisms"),
+        Command::new("delete")
+            .about("Delete a user; the user's ACLs and quotas remain")
+            .arg(&name)
+            .arg(mechanism("Credential to delete [default: all]"))
+            .arg(flag("if-exists", "Succeed if the user does not exist")),
+    ];
+    Command::new("user")
+        .about("Create and delete users, change passwords and manage delegation tokens")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands(commands.map(cluster::with_json_and_bootstrap))
+        .subcommand(token::command())
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    match args.subcommand() {
+        Some(("create", args)) => cluster::run(create(args)),
+        Some(("set-password", args)) => cluster::run(set_password(args)),
+        Some(("list", args)) => cluster::run(list(args)),
+        Some(("delete", args)) => cluster::run(delete(args)),
+        Some(("token", args)) => cluster::run(token::run(args)),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}
+
+/// Accepts a principal too: a user named `User:alice` would never be the one that is meant.
+pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("the name is empty"),
+        name => Ok(name.to_owned()),
+    }
+}
+
+/// The user that a command names.
+struct User {
+    client: Client,
+    name: String,
+    /// Empty if the user does not exist.
+    credentials: ScramCredentials,
+}
+
+impl User {
+    async fn find(args: &ArgMatches) -> Result<Self, Failure> {
+        let name: String = value(args, "NAME");
+        let client = cluster::connect(args).await?;
+        let credentials = client.users().await.map_err(explain)?.remove(&name);
+        Ok(Self {
+            client,
+            name,
+            credentials: credentials.unwrap_or_default(),
+        })
+    }
+
+    fn missing(&self) -> Failure {
+        let name = &self.name;
+        failure(format!(
+            "user {name} does not exist: `chronik user list` lists the users"
+        ))
+    }
+
+    /// Orders the credentials so that the one of this command's own login changes last: a broker may
+    /// close the connections that logged in with it.
+    fn in_order(&self, mut mechanisms: Vec<ScramMechanism>) -> Vec<ScramMechanism> {
+        let login = self.client.options().connection.security.sasl.as_ref();
+        let own = login.map(|sasl| sasl.mechanism());
+        mechanisms.sort_by_key(|mechanism| (Some(mechanism.name()) == own, *mechanism));
+        mechanisms.dedup();
+        mechanisms
+    }
+
+    /// The mechanisms of `--mechanism`, or else `default`.
+    fn chosen(&self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Vec<ScramMechanism> {
+        self.in_order(match args.get_many::<String>("mechanism") {
+            Some(names) => names
+                .filter_map(|name| ScramMechanism::parse(name))
+                .collect(),
+            None => default,
+        })
+    }
+
+    fn mechanisms(&self) -> Vec<ScramMechanism> {
+        self.credentials.keys().copied().collect()
+    }
+
+    async fn set_password(&mut self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Outcome {
+        let password = new_password(args, &self.name)?;
+        for mechanism in self.chosen(args, default) {
+            let current = self.credentials.get(&mechanism);
+            let count = *args
+                .get_one("iterations")
+                .or(current)
+                .unwrap_or(&ITERATIONS);
+            let iterations = NonZeroU32::new(count.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
+            let set = self
+                .client
+                .set_credential(&self.name, mechanism, &password, iterations);
+            set.await.map_err(explain)?;
+            self.credentials.insert(mechanism, count);
+        }
+        Ok(())
+    }
+
+    fn report(&self, args: &ArgMatches, is_changed: bool, text: &str) -> Outcome {
+        let mut user = to_json(&self.name, &self.credentials);
+        user["changed"] = json!(is_changed);
+        output::result(args, &user, text)
+    }
+}
+
+async fn create(args: &ArgMatches) -> Outcome {
+    let mut user = User::find(args).await?;
+    let name = user.name.clone();
+    if !user.credentials.is_empty() {
+        return match args.get_flag("if-not-exists") {
+            true => user.report(args, false, &format!("user {name} already exists")),
+            false => Err(failure(format!(
+                "user {name} already exists: `chronik user set-password {name}` changes the password"
+            ))),
+        };
+    }
+    user.set_password(args, ScramMechanism::ALL.to_vec())
+        .await?;
+    user.report(args, true, &format!("created user {name}"))
+}
+
+async fn set_password(args: &ArgMatches) -> Outcome {
+    let mut user = User::find(args).await?;
+    if user.credentials.is_empty() {
+        return Err(user.missing());
+    }
+    user.set_password(args, user.mechanisms()).await?;
+    user.report(
+        args,
+        true,
+        &format!("changed the password of {}", user.name),
+    )
+}
+
+async fn delete(args: &ArgMatches) -> Outcome {
+    let mut user = User::find(args).await?;
+    let name = user.name.clone();
+    if user.credentials.is_empty() {
+        return match args.get_flag("if-exists") {
+            true => user.report(args, false, &format!("user {name} does not exist")),
+            false => Err(user.missing()),
+        };
+    }
+    for mechanism in user.chosen(args, user.mechanisms()) {
+        let deleted = user.client.delete_credential(&name, mechanism).await;
+        deleted.map_err(explain)?;
+        user.credentials.remove(&mechanism);
+    }
+    let text = match user.credentials.keys().next() {
+        Some(left) => format!("deleted the credential; user {name} keeps {}", left.name()),
+        None => format!("deleted user {name}"),
+    };
+    user.report(args, true, &text)
+}
+
+async fn list(args: &ArgMatches) -> Outcome {
+    let client = cluster::connect(args).await?;
+    let users = client.users().await.map_err(explain)?;
+    let rows = users.iter().map(|(name, credentials)| {
+        let names: Vec<_> = credentials
+            .keys()
+            .map(|mechanism| mechanism.name())
+            .collect();
+        vec![name.clone(), names.join(",")]
+    });
+    let text = match users.is_empty() {
+        true => "no users; create one with `chronik user create NAME`".to_owned(),
+        false => table(&["USER", "MECHANISMS"], &[], rows),
+    };
+    let users = users
+        .iter()
+        .map(|(name, credentials)| to_json(name, credentials));
+    output::result(args, &users.collect(), &text)
+}
+
+fn to_json(name: &str, credentials: &ScramCredentials) -> Value {
+    let credentials = credentials.iter().map(
+        |(mechanism, iterations)| json!({ "mechanism": mechanism.name(), "iterations": iterations }),
+    );
+    json!({ "user": name, "credentials": credentials.collect::<Vec<_>>() })
+}
+
+fn new_password(args: &ArgMatches, user: &str) -> Result<Secret, Failure> {
+    if let Some(path) = args.get_one::<String>("password-file") {
+        return secret::from_file(path);
+    }
+    if let Some(password) = secret::from_variable(PASSWORD_VARIABLE)? {
+        return Ok(Secret::new(&password));
+    }
+    let Some(password) = secret::prompt(&format!("New password of {}: ", printable(user)))? else {
+        return Err(usage(format!(
+            "no new password: pass --password-file FILE or set {PASSWORD_VARIABLE}"
+        )));
+    };
+    match secret::prompt("Repeat it: ")?.as_ref() == Some(&password) {
+        true => Ok(password),
+        false => Err(usage("the passwords differ; nothing was changed")),
+    }
+}

@@ -1,0 +1,224 @@
+//! `chronik verify`: runs the clients of `chronik-verify` on a temporary topic and prints the verdict.
+//!
+//! The first signal ends the duration early and still leads to a verdict; a second abandons the run.
+
+use std::time::{Duration, Instant};
+
+use chronik_client::ClientOptions;
+use chronik_types::TransactionVersion;
+use chronik_verify::run::{Options, Run, Status, Transactions, Verdict};
+use chronik_verify::{History, TemporaryTopic};
+use clap::{ArgMatches, Command, value_parser};
+
+use super::connection::Target;
+use super::load_test::{
+    self, ProgressLine, ResultFile, Signals, failure, flag, option, positive_duration, usage, value,
+};
+use super::output::{Output, note};
+use super::{Failure, Outcome, cluster};
+use crate::os;
+
+/// The history is kept in memory, and checking it takes several hundred bytes per operation.
+const OPERATIONS_MAX: f64 = 10e6;
+
+pub(crate) fn command() -> Command {
+    let count = |range| value_parser!(u32).range(range);
+    Command::new("verify")
+        .about("Check that a Kafka-compatible cluster loses, duplicates and reorders nothing while you cause faults")
+        .after_help(
+            "Idempotent producers (acks=all) and consumer groups run on a new topic. Meanwhile, kill brokers or cut the network or the power, \
+             and let the cluster recover. Ctrl-C ends the duration early and still prints the verdict.\n\
+             Exit codes: 0 no anomaly; 1 an anomaly was found, or the check could not be completed.",
+        )
+        .args([
+            option("duration", "DURATION", "How long the producers write")
+                .default_value("30s")
+                .value_parser(positive_duration),
+            option("rate", "N", "Maximum records per second over all producers; one producer sends at most about 500")
+                .default_value("200")
+                .value_parser(count(1..=100_000)),
+            option("producers", "N", "Number of producers")
+                .default_value("2")
+                .value_parser(count(1..=1000)),
+            option("groups", "N", "Number of consumer groups")
+                .default_value("2")
+                .value_parser(count(0..=100)),
+            option("consumers", "N", "Members of each group; all but one leave and rejoin regularly")
+                .default_value("2")
+                .value_parser(count(1..=100)),
+            flag("transactions", "Write transactions, which the groups copy exactly once to a second topic"),
+            option("protocol", "1|2", "Transaction protocol, 1 or 2 (KIP-890) [default: both, if the cluster has both]")
+                .requires("transactions")
+                .value_parser(value_parser!(i16).range(1..=2)),
+        ])
+        .args(load_test::topic_args("6", u8::MAX.into()))
+        .args([
+            option("recovery-timeout", "DURATION", "Time limit for each step after the duration: pending sends, final read, group commits")
+                .default_value("60s")
+                .value_parser(positive_duration),
+            option("history", "FILE", "Write every operation as JSON lines; entry N of the verdict is line N+1"),
+            flag("json", "Print the verdict as JSON"),
+            flag("quiet", "Do not show progress"),
+            cluster::bootstrap(),
+        ])
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let target = cluster::target(args)?;
+    let options = Options {
+        duration: value(args, "duration"),
+        rate: value(args, "rate"),
+        producers: value(args, "producers"),
+        groups: value(args, "groups"),
+        consumers: value(args, "consumers"),
+        recovery_timeout: value(args, "recovery-timeout"),
+        security: target.security.clone(),
+        transactions: args.get_flag("transactions").then(|| Transactions {
+            protocol: args
+                .get_one("protocol")
+                .copied()
+                .map(TransactionVersion::from_level),
+        }),
+    };
+    // A group that processes a record also records its output, the output's send and its read.
+    let per_group = if options.transactions.is_some() { 5 } else { 1 };
+    let per_second = f64::from(options.rate) * f64::from(options.groups * per_group + 2)
+        + f64::from(options.groups * Options::COMMITS_PER_SECOND)
+            * f64::from(value::<i32>(args, "partitions"));
+    if per_second * options.duration.as_secs_f64() > OPERATIONS_MAX {
+        return Err(usage(format!(
+            "the history would exceed {OPERATIONS_MAX} operations: lower --duration, --rate or --groups"
+        )));
+    }
+    let history_file = ResultFile::open(args, "history")?;
+    // With the lower limit, a connection that cannot be opened reports its own error.
+    let _ = os::raise_open_files();
+    cluster::run(async {
+        let (verdict, history) = Box::pin(verify(args, &target, options)).await?;
+        let written = history_file.map_or(Ok(()), |file| file.write(&history.to_json_lines()));
+        let mut out = Output::new();
+        match args.get_flag("json") {
+            true => out.json(&verdict)?,
+            false => print(&mut out, &verdict)?,
+        }
+        out.flush()?;
+        let names: Vec<_> = verdict.anomalies.iter().map(|found| found.name).collect();
+        match verdict.status {
+            Status::Passed => written,
+            Status::Violated => Err(failure(format!("anomalies found: {}", names.join(", ")))),
+            Status::Inconclusive => Err(failure("the check could not be completed")),
+        }
+    })
+}
+
+async fn verify(
+    args: &ArgMatches,
+    target: &Target,
+    options: Options,
+) -> Result<(Verdict, History), Failure> {
+    let signals = Signals::install()?;
+    let client = signals
+        .unless(1, cluster::connect_to(target, ClientOptions::default()))
+        .await?;
+    let topic = TemporaryTopic::new(&client, "chronik-verify", &load_test::topic_options(args));
+    let addresses = client
+        .cluster()
+        .brokers
+        .values()
+        .map(|broker| broker.addr.clone())
+        .collect();
+    let duration = options.duration;
+    let output = options.transactions.as_ref().map(|_| TemporaryTopic {
+        name: Transactions::output_topic(&topic.name),
+        ..topic.clone()
+    });
+    let run = Run::new(addresses, &topic, options);
+    let work = async {
+        if !args.get_flag("quiet") {
+            let (name, factor) = (&topic.name, topic.replication_factor);
+            note(&format!(
+                "writing to {name} (replication factor {factor}) for {duration:?}; cause faults now"
+            ));
+        }
+        let checked = async {
+            tokio::select! {
+                checked = Box::pin(run.execute(signals.wait_for(1))) => checked.map_err(cluster::explain),
+                never = show_progress(args, &run, duration, &signals) => match never {},
+            }
+        };
+        let checked = signals.unless(2, checked).await;
+        if !args.get_flag("keep-topic")
+            && let Err(cause) = load_test::clean_up(&signals, run.delete_groups(&client)).await
+        {
+            note(&format!(
+                "chronik: the groups {}-group-* were not deleted ({cause}); they expire with their offsets",
+                topic.name
+            ));
+        }
+        checked
+    };
+    let work = async {
+        match &output {
+            Some(output) => {
+                load_test::with_topic(args, &client, output, &signals, Box::pin(work)).await
+            }
+            None => Box::pin(work).await,
+        }
+    };
+    load_test::with_topic(args, &client, &topic, &signals, Box::pin(work)).await
+}
+
+async fn show_progress(
+    args: &ArgMatches,
+    run: &Run,
+    duration: Duration,
+    signals: &Signals,
+) -> std::convert::Infallible {
+    let (line, begin) = (ProgressLine::new(args), Instant::now());
+    let mut before = 0;
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let is_writing = begin.elapsed() < duration && signals.count() == 0;
+        let phase = if is_writing { "writing" } else { "checking" };
+        let (seconds, acknowledged) = (begin.elapsed().as_secs(), run.acknowledged());
+        let new = acknowledged - std::mem::replace(&mut before, acknowledged);
+        line.show(&format!(
+            "{phase} {seconds} s | {acknowledged} records acknowledged (+{new})"
+        ));
+    }
+}
+
+fn print(out: &mut Output, verdict: &Verdict) -> Outcome {
+    let counts = &verdict.operations;
+    out.line(&format!(
+        "records   {} acknowledged, {} rejected, {} with unknown outcome, {} reads",
+        counts.acknowledged, counts.failed, counts.unknown, counts.read
+    ))?;
+    out.line(&match counts.transactions {
+        Some(all) => format!(
+            "txns      {} committed, {} aborted, {} with unknown outcome",
+            all.committed, all.aborted, all.unknown
+        ),
+        None => format!(
+            "groups    {} commits, {} assignments",
+            counts.commits, counts.assignments
+        ),
+    })?;
+    for finding in &verdict.anomalies {
+        out.line(&format!(
+            "\n{} ({}): {}",
+            finding.name, finding.count, finding.example
+        ))?;
+        for evidence in &finding.evidence {
+            out.line(&format!("  {evidence}"))?;
+        }
+    }
+    if let Some(reason) = &verdict.incomplete {
+        out.line(&format!("\nincomplete: {reason}"))?;
+    }
+    out.line(match verdict.status {
+        Status::Passed => "\nverdict   passed: no anomaly",
+        Status::Violated => "\nverdict   VIOLATED",
+        Status::Inconclusive => "\nverdict   INCONCLUSIVE",
+    })
+}
