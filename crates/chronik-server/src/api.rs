@@ -446,7 +446,7 @@ fn find_quota(
         header.client_id.as_deref().unwrap_or_default(),
     );
     RequestQuota::new(
-        &node.quotas,
+        &node.security.quotas,
         image.client_quotas(),
         principal,
         client_id,

@@ -13,7 +13,6 @@ pub(crate) mod survey;
 mod transactions;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chronik_controller::{
@@ -41,15 +40,11 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
+use crate::resources::client_budgets::ClientBudgets;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
-use crate::resources::memory_budget::Budget;
-use crate::resources::request_budget::RequestBudget;
-use crate::security::audit::Audit;
-use crate::security::quota::Quotas;
-use crate::security::sasl::Sasl;
-use crate::security::tls::NodeTls;
+use crate::security::Security;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::log_levels::LogLevels;
@@ -68,56 +63,61 @@ const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
 /// Several round trips to a controller in another region.
 const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// Handles to the parts of a node, shared by its request handlers and background tasks.
 pub(crate) struct Broker {
     pub(crate) env: Env,
     pub(crate) config: Arc<NodeConfig>,
-    pub(crate) data_dir: Arc<DataDir>,
-    pub(crate) health: Health,
-    pub(crate) log_levels: Arc<dyn LogLevels>,
-    pub(crate) metrics: Metrics,
-    pub(crate) audit: Audit,
-    pub(crate) clients: Clients,
-    pub(crate) sasl: Sasl,
-    pub(crate) request_budget: RequestBudget,
-    pub(crate) reply_budget: Budget,
-    pub(crate) connection_budget: Budget,
-    pub(crate) connection_slots: Budget,
-    /// What consumers far behind the end of a log may take of the node.
+    pub(crate) addresses: Addresses,
+    pub(crate) security: Security,
+
+    // Limited resources.
+    pub(crate) budgets: ClientBudgets,
+    /// The read bandwidth of consumers far behind the end of a log.
     pub(crate) cold_reads: ColdReadThrottle,
-    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) data_dir: Arc<DataDir>,
     pub(crate) disk_space: Arc<DiskSpace>,
+
+    // Partitions and coordinators.
     pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
+
+    // The cluster.
+    /// The image whose effects on this node are in place.
+    pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
+    /// The broker epoch, once the broker has registered.
+    pub(crate) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
+    /// What requests share in [`Broker::wait_for_read_barrier`].
+    pub(crate) read_barrier: ReadBarrier,
     pub(crate) controller: ControllerClient,
     pub(crate) quorum: QuorumClient,
     pub(crate) recovery: Arc<Recovery>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) tls: NodeTls,
-    pub(crate) producer_ids: ProducerIds,
-    pub(crate) refused_batches: RefusedBatches,
-    /// Topics that clients asked for and that could not be created.
-    pub(crate) topics_refused: LogOnce<String>,
-    pub(crate) fetch_sessions: FetchSessions,
-    /// The image whose effects on this node are in place.
-    pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
-    /// What requests share in [`Broker::wait_for_read_barrier`].
-    pub(crate) read_barrier: ReadBarrier,
-    /// This life of the broker, once it registered.
-    pub(crate) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
-    /// The life before, if it ended with a clean stop.
-    pub(crate) previous_broker_epoch: Option<BrokerEpoch>,
-    /// Whether the metadata may have this process.
-    pub(crate) asked_to_register: AtomicBool,
-    /// Partitions whose logs recovery found damaged.
-    pub(crate) damaged: Vec<(TopicId, PartitionId)>,
-    /// Partitions whose newest records a crash may have taken.
-    pub(crate) unsynced: Vec<(TopicId, PartitionId)>,
-    /// What clients are told for each listener.
+
+    // What operators see.
+    pub(crate) health: Health,
+    pub(crate) metrics: Metrics,
+    pub(crate) clients: Clients,
+    pub(crate) log_levels: Arc<dyn LogLevels>,
+    pub(crate) refusals: Refusals,
+}
+
+/// The addresses that a node advertises.
+pub(crate) struct Addresses {
+    /// For clients, one for each listener.
     pub(crate) advertised: Vec<Endpoint>,
-    /// What other nodes are told, if there may be any.
+    /// For other nodes, if the internal listener is open.
     pub(crate) internal: Option<Endpoint>,
+}
+
+/// Recent refusals, remembered so that a client's retries are not logged again.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    pub(crate) batches: RefusedBatches,
+    /// Topics that could not be created automatically.
+    pub(crate) topics: LogOnce<String>,
 }
 
 /// A broker as a client sees it through one listener.
@@ -141,7 +141,7 @@ impl Broker {
         *self.data_dir.cluster_id().borrow()
     }
 
-    /// This life of the broker, once it registered.
+    /// The broker epoch, once the broker has registered.
     pub(crate) fn broker_epoch(&self) -> Option<BrokerEpoch> {
         *self.broker_epoch.borrow()
     }
@@ -332,7 +332,7 @@ impl Broker {
             (error.code != ErrorCode::TopicAlreadyExists).then_some((topic, error))
         });
         for (topic, error) in refused.take(LINES_MAX) {
-            let last = &self.topics_refused;
+            let last = &self.refusals.topics;
             if last.should_log(topic.clone(), error.to_string()) {
                 tracing::warn!(event = "auto_create_failed", %topic, %error, "automatic topic creation failed");
             }
@@ -362,7 +362,11 @@ impl Broker {
             by_id = format!("node-{node}");
             (&by_id, 0)
         } else if node == self.config.node_id {
-            let own = self.advertised.iter().find(|own| own.name == listener)?;
+            let own = self
+                .addresses
+                .advertised
+                .iter()
+                .find(|own| own.name == listener)?;
             (&own.host, own.port)
         } else {
             let address = broker.listener(listener)?;

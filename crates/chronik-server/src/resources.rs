@@ -2,6 +2,7 @@
 //!
 //! Absent: partitions and requests.
 
+pub(crate) mod client_budgets;
 pub(crate) mod cold_read_throttle;
 pub(crate) mod data_dir;
 pub(crate) mod disk_space;

@@ -5,3 +5,13 @@ mod denials;
 pub(crate) mod quota;
 pub(crate) mod sasl;
 pub(crate) mod tls;
+
+use std::sync::Arc;
+
+/// The security state that all connections of a node share.
+pub(crate) struct Security {
+    pub(crate) tls: tls::NodeTls,
+    pub(crate) sasl: sasl::Sasl,
+    pub(crate) quotas: Arc<quota::Quotas>,
+    pub(crate) audit: audit::Audit,
+}

@@ -81,7 +81,7 @@ impl Context {
         if self.is_audited() {
             let (request, outcome) = (self.api_key.name(), outcome.err());
             let outcome = outcome.map_or("ok", ErrorCode::name);
-            (self.node.audit).change(self.caller(), request, change, outcome);
+            (self.node.security.audit).change(self.caller(), request, change, outcome);
         }
     }
 

@@ -57,7 +57,7 @@ impl Handler for DescribeConfigs {
         };
         let mut results = Results::new(&context, &entries, &request.resources);
         results.extend_while(|frame| frame.wire_bytes() < SMALL_RESPONSE_BYTES);
-        let (budget, env) = (&context.node.reply_budget, &context.node.env);
+        let (budget, env) = (&context.node.budgets.replies, &context.node.env);
         let mut held = None;
         for bytes in [budget.total() / 16, budget.total() / 4 * 3] {
             if results.is_complete() {

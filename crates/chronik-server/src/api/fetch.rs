@@ -65,7 +65,7 @@ impl Handler for Fetch {
         let begun = node.fetch_sessions.begin(
             clock.now(),
             &node.env.rng,
-            &node.connection_budget,
+            &node.budgets.connections,
             context.version,
             request,
         );
@@ -102,7 +102,7 @@ impl Handler for Fetch {
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         let must_yield = async || {
             clock.sleep_until(yields_from).await;
-            node.request_budget.pressure().until_on().await;
+            node.budgets.requests.pressure().until_on().await;
         };
         // Without partitions there is nothing to wait for: so a client closes its session.
         while !plan.is_empty() && !outcome.is_enough(min_bytes) && clock.now() < deadline {

@@ -321,7 +321,7 @@ impl Writer<'_> {
             && let Some(code) = ErrorCode::from_code(response.error_code)
         {
             let now = node.env.clock.now();
-            node.refused_batches.record(&batch, code, now);
+            node.refusals.batches.record(&batch, code, now);
         }
         if may_be_outdated(response.error_code) {
             self.refused.push(place);
@@ -480,7 +480,7 @@ async fn append(
         return Err(Rejected::DiskReserve);
     }
     let instant = node.env.clock.now();
-    let earlier_error = sequenced.and_then(|b| node.refused_batches.error_before(&b, instant));
+    let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
     // With state, the log checks the order: the earlier batch may have reached another leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
         && !partition.log.has_producer(batch.producer_id())

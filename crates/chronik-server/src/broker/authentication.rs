@@ -176,7 +176,7 @@ impl Broker {
             return Ok(identity(CredentialSource::External));
         }
         let snapshot = self.read_credentials().await;
-        let passwords = &self.sasl.passwords;
+        let passwords = &self.security.sasl.passwords;
         match passwords
             .check(&snapshot.stored, address, user, password)
             .await
@@ -203,7 +203,7 @@ impl Broker {
         listener: &str,
         token: &str,
     ) -> Result<Identity, Failure> {
-        let jwks = self.sasl.jwks.get(listener);
+        let jwks = self.security.sasl.jwks.get(listener);
         let claims = jwks
             .ok_or(Failure::UnsupportedMechanism)?
             .verify(token)
@@ -229,13 +229,13 @@ impl Broker {
             listener: attempt.listener,
         };
         match outcome {
-            Ok(_) => self.audit.login(caller, attempt.mechanism),
+            Ok(_) => self.security.audit.login(caller, attempt.mechanism),
             Err(failure) => {
                 let reason = failure.to_string();
-                (self.audit).login_failed(caller, attempt.mechanism, user, &reason);
+                (self.security.audit).login_failed(caller, attempt.mechanism, user, &reason);
             }
         }
-        self.sasl.metrics.count(Login {
+        self.security.sasl.metrics.count(Login {
             listener: attempt.listener.to_owned(),
             mechanism: attempt.mechanism,
             result: outcome.map_or_else(Failure::label, |_| "success"),
@@ -246,7 +246,7 @@ impl Broker {
     /// Whether this node has a first admin that the image lacks, and that the cluster can store.
     pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
         let user = self.config.sasl.admin_user.as_ref();
-        self.sasl.admin_password.is_some()
+        self.security.sasl.admin_password.is_some()
             && image.has_level(ChronikVersion::Security)
             && user.is_some_and(|user| !image.credentials().was_admin_created(user))
     }
@@ -299,7 +299,7 @@ impl Broker {
         };
         let mut is_current = tokio::time::timeout(START_WAIT_MAX, started).await == Ok(true);
         if is_current {
-            self.sasl.pace_read_barrier().await;
+            self.security.sasl.pace_read_barrier().await;
             is_current = self.wait_for_read_barrier().await;
         }
         Snapshot {

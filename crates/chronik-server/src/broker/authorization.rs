@@ -64,7 +64,7 @@ impl Broker {
             Some(ruling) if !ruling.is_allowed() => {
                 self.metrics.authorization_denied(request);
                 let action = (operation, resource);
-                self.audit.denied(caller, request, action, ruling);
+                self.security.audit.denied(caller, request, action, ruling);
                 Err(resource.resource_type.denial_code())
             }
             Some(_) | None => Ok(()),

@@ -152,7 +152,7 @@ pub(super) async fn respond(node: &Arc<Broker>, body: &Bytes) -> Result<Bytes, S
 
 /// Runs a Kafka request as the only one of a connection.
 async fn admit(node: &Arc<Broker>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
-    let frame = Frame::charged(bytes, &node.request_budget, node.config.request_bytes_max);
+    let frame = Frame::charged(bytes, &node.budgets.requests, node.config.request_bytes_max);
     let frame = frame.await.map_err(|end| end.to_string())?;
     let connection = Arc::new(ConnectionInfo {
         allowed_topics: Mutex::default(),

@@ -84,7 +84,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
         false => CONNECTION_BYTES,
     };
     let mut gate = ConnectionGate::new(
-        Arc::clone(&node.quotas),
+        Arc::clone(&node.security.quotas),
         Arc::clone(&node.config),
         Arc::clone(&name),
         node.image.clone(),
@@ -103,6 +103,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             continue;
         };
         let charge = node
+            .budgets
             .connection_slots
             .reserve_reported(connection_bytes, &node.env, WaitCause::ConnectionSlot)
             .await
@@ -151,24 +152,24 @@ async fn serve(
         reader: FrameReader::new(
             read,
             node.env.clock.clone(),
-            node.request_budget.clone(),
-            node.connection_slots.pressure().clone(),
+            node.budgets.requests.clone(),
+            node.budgets.connection_slots.pressure().clone(),
             node.config.request_bytes_max,
         ),
         writer: ReplyWriter::new(
             write,
             Pools {
-                unread: node.connection_budget.clone(),
-                replies: node.reply_budget.pressure().clone(),
-                requests: node.request_budget.pressure().clone(),
-                connection_slots: node.connection_slots.pressure().clone(),
+                unread: node.budgets.connections.clone(),
+                replies: node.budgets.replies.pressure().clone(),
+                requests: node.budgets.requests.pressure().clone(),
+                connection_slots: node.budgets.connection_slots.pressure().clone(),
             },
             node.config.connection_idle_max,
         ),
         info: Arc::new(info),
         pending: Pipeline::new(
             node.config.produce_pipeline_max,
-            PIPELINE_BYTES.min(node.request_budget.frame_bytes_max() / 4),
+            PIPELINE_BYTES.min(node.budgets.requests.frame_bytes_max() / 4),
         ),
         node,
         held: None,

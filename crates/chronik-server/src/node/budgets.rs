@@ -3,17 +3,13 @@
 use chronik_io::Env;
 use chronik_settings::NodeConfig;
 
+use crate::resources::client_budgets::ClientBudgets;
 use crate::resources::memory_budget::{Budget, CONNECTION_BYTES};
 use crate::resources::request_budget::RequestBudget;
 
 /// What may be held for clients, by what for.
 pub(super) struct Budgets {
-    pub(super) requests: RequestBudget,
-    pub(super) replies: Budget,
-    /// Fetch sessions, and responses that clients leave unread.
-    pub(super) connections: Budget,
-    /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
-    pub(super) connection_slots: Budget,
+    pub(super) clients: ClientBudgets,
     /// As much again as all of these: what groups have committed stays.
     pub(super) groups: usize,
     /// Half as much as the groups: transactional ids stay until they expire.
@@ -30,13 +26,15 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
         None => spare_connection_bytes(chronik_io::memory_bytes(), chronik_io::open_files_max()),
     };
     Budgets {
-        requests: RequestBudget::new(env.clone(), part * 6),
-        replies: Budget::new(part * 5),
-        connection_slots: match spare > connections.total() {
-            true => Budget::new(spare),
-            false => connections.clone(),
+        clients: ClientBudgets {
+            requests: RequestBudget::new(env.clone(), part * 6),
+            replies: Budget::new(part * 5),
+            connection_slots: match spare > connections.total() {
+                true => Budget::new(spare),
+                false => connections.clone(),
+            },
+            connections,
         },
-        connections,
         groups: total,
         transactions: total / 2,
     }

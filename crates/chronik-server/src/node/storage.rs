@@ -15,6 +15,7 @@ use super::sizing::Sizing;
 use crate::replica::replication;
 use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space;
+use crate::tasks::lifecycle::PreviousRun;
 
 /// Locks the directory, or makes it.
 pub(super) async fn open(
@@ -88,11 +89,19 @@ pub(super) async fn recover(
     Ok((logs, report))
 }
 
+/// What the registration reports of the previous process.
+pub(super) fn previous_run(logs: &LogManager, report: &RecoveryReport) -> PreviousRun {
+    let offline = report.offline.iter();
+    let damaged = offline.map(|log| (log.0.topic_id, log.0.partition));
+    PreviousRun::new(
+        report.closed_with_broker_epoch,
+        damaged.collect(),
+        unsynced(logs, report),
+    )
+}
+
 /// Logs whose newest records were in memory alone, where the node did not stop cleanly.
-pub(super) fn unsynced(
-    logs: &LogManager,
-    report: &RecoveryReport,
-) -> Vec<replication::TopicIdPartition> {
+fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::TopicIdPartition> {
     if report.closed_with_broker_epoch.is_some() {
         return Vec::new();
     }

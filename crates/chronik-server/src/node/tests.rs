@@ -96,7 +96,7 @@ async fn a_node_that_is_fenced_tells_so_of_itself() {
     node.tasks.shutdown().await;
     let broker = &node.broker;
     let are_fenced = || -> Vec<bool> {
-        let told = broker.brokers(&broker.image(), &broker.advertised[0].name);
+        let told = broker.brokers(&broker.image(), &broker.addresses.advertised[0].name);
         told.iter().map(|broker| broker.is_fenced).collect()
     };
     assert_eq!(are_fenced(), [false]);

@@ -29,11 +29,18 @@ pub(crate) async fn run(node: Arc<Broker>) {
 }
 
 async fn create_admin(node: &Broker) {
-    let (Some(user), Some(password)) = (&node.config.sasl.admin_user, &node.sasl.admin_password)
-    else {
+    let (Some(user), Some(password)) = (
+        &node.config.sasl.admin_user,
+        &node.security.sasl.admin_password,
+    ) else {
         return;
     };
-    let credentials = node.sasl.passwords.derive_new(password.0.clone()).await;
+    let credentials = node
+        .security
+        .sasl
+        .passwords
+        .derive_new(password.0.clone())
+        .await;
     let mut images = node.image.clone();
     let mut has_level = async || {
         let found = images.wait_for(|image| image.has_level(ChronikVersion::Security));
@@ -78,7 +85,11 @@ async fn revoke_sessions(node: &Broker) {
             () = tokio::time::sleep(TOKEN_TICK), if has_tokens => {}
         }
         let current = || node.image().credentials().clone();
-        stored = node.sasl.sessions.revoke(current, node.env.clock.wall());
+        stored = node
+            .security
+            .sasl
+            .sessions
+            .revoke(current, node.env.clock.wall());
     }
 }
 

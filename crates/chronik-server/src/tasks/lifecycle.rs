@@ -13,10 +13,10 @@
 //! retried through leader changes. A line in the log claims a step only once it is applied.
 
 mod heartbeats;
+mod previous_run;
 mod startup_topics;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_controller::{
@@ -30,6 +30,7 @@ use chronik_settings::features::{initial_levels, supported};
 use chronik_types::{BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId};
 use tokio::sync::watch;
 
+pub(crate) use self::previous_run::PreviousRun;
 use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
@@ -64,10 +65,15 @@ impl std::fmt::Display for Failed {
 }
 
 /// Runs for ever: brings the broker to serve, then keeps it in the cluster.
-pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode, sessions: Arc<BrokerSessions>) {
+pub(crate) async fn run(
+    node: Arc<Broker>,
+    previous: Arc<PreviousRun>,
+    raft: RaftNode,
+    sessions: Arc<BrokerSessions>,
+) {
     let (report, disk_hangs) = watch::channel(false);
     let serve = async {
-        let (broker_epoch, postponed) = start(&node).await;
+        let (broker_epoch, postponed) = start(&node, &previous).await;
         tokio::join!(
             keep_status(&node, broker_epoch, disk_hangs),
             startup_topics::create_when_possible(&node, postponed),
@@ -77,13 +83,13 @@ pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode, sessions: Arc<BrokerS
 }
 
 /// Returns once the broker is registered and unfenced, with the topics that wait for more brokers.
-async fn start(node: &Broker) -> (BrokerEpoch, Vec<CreatableTopic>) {
+async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<CreatableTopic>) {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
     log_first_steps(node).await;
     let mut warn_at = Some(node.env.clock.now() + DELAY_WARNING);
     loop {
-        let tried = attempt(node).await;
+        let tried = attempt(node, previous).await;
         let is_duplicate = matches!(
             &tried,
             Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration
@@ -130,10 +136,13 @@ async fn log_first_steps(node: &Broker) {
     tracing::info!(event = "leader_known", %leader, "the metadata quorum has a leader");
 }
 
-async fn attempt(node: &Broker) -> Result<(BrokerEpoch, Vec<CreatableTopic>), Failed> {
+async fn attempt(
+    node: &Broker,
+    previous: &PreviousRun,
+) -> Result<(BrokerEpoch, Vec<CreatableTopic>), Failed> {
     let broker_epoch = match node.broker_epoch() {
         Some(broker_epoch) => broker_epoch,
-        None => begin(node).await?,
+        None => begin(node, previous).await?,
     };
     if let Some(news) = disk_status_change(node, &node.image()) {
         set_status(node, broker_epoch, news).await?;
@@ -146,12 +155,12 @@ async fn attempt(node: &Broker) -> Result<(BrokerEpoch, Vec<CreatableTopic>), Fa
 }
 
 /// Registers, and waits until this node knows of it.
-async fn begin(node: &Broker) -> Result<BrokerEpoch, Failed> {
+async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Failed> {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
     form(node, cluster_id).await?;
     node.health.enter(Stage::Registering);
-    let (index, broker_epoch) = register(node, cluster_id).await?;
+    let (index, broker_epoch) = register(node, previous, cluster_id).await?;
     tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered with a new broker epoch");
     // At once: the metadata log does not come any more if another process replaces this one now.
     node.broker_epoch.send_replace(Some(broker_epoch));
@@ -385,21 +394,29 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
     Ok(())
 }
 
-async fn register(node: &Broker, cluster_id: ClusterId) -> Result<(LogIndex, BrokerEpoch), Failed> {
-    let clients = node.advertised.iter().map(|e| (e.name.as_str(), e));
-    let nodes = node.internal.iter().map(|e| (peer::LISTENER, e));
+async fn register(
+    node: &Broker,
+    previous: &PreviousRun,
+    cluster_id: ClusterId,
+) -> Result<(LogIndex, BrokerEpoch), Failed> {
+    let clients = node
+        .addresses
+        .advertised
+        .iter()
+        .map(|e| (e.name.as_str(), e));
+    let nodes = node.addresses.internal.iter().map(|e| (peer::LISTENER, e));
     let request = ControllerRequest::RegisterBroker(RegisterBroker {
         node: node.config.node_id,
         cluster_id,
         incarnation_id: node.replicas.incarnation_id(),
         directory_id: node.data_dir.directory_id,
-        directory_state: match node.previous_broker_epoch {
+        directory_state: match previous.broker_epoch {
             Some(_) => DirectoryState::Clean,
             None => DirectoryState::Intact,
         },
-        previous_broker_epoch: node.previous_broker_epoch,
-        damaged: node.damaged.clone(),
-        unsynced: node.unsynced.clone(),
+        previous_broker_epoch: previous.broker_epoch,
+        damaged: previous.damaged.clone(),
+        unsynced: previous.unsynced.clone(),
         listeners: clients
             .chain(nodes)
             .map(|(name, endpoint)| Listener {
@@ -412,7 +429,7 @@ async fn register(node: &Broker, cluster_id: ClusterId) -> Result<(LogIndex, Bro
         rack: node.config.rack.clone(),
         features: supported(),
     });
-    node.asked_to_register.store(true, Ordering::Relaxed);
+    previous.mark_reported();
     let (index, response) = submit(node, request).await?;
     match response {
         ControllerResponse::RegisterBroker(Ok(broker_epoch)) => Ok((index, broker_epoch)),

@@ -145,7 +145,7 @@ impl Plan {
                 bytes: limits
                     .bytes
                     .min(context.node.config.fetch_bytes_max)
-                    .min(context.node.reply_budget.total() / 4),
+                    .min(context.node.budgets.replies.total() / 4),
                 ..limits
             },
         }
@@ -213,7 +213,7 @@ impl Plan {
 
     /// Reads every partition, within the memory budget.
     async fn read(&self, context: &Context) -> Outcome {
-        let (budget, env) = (&context.node.reply_budget, &context.node.env);
+        let (budget, env) = (&context.node.budgets.replies, &context.node.env);
         let reserve = async |bytes| {
             let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
             reserved.await.ok()
@@ -427,7 +427,7 @@ async fn read_records(
     let (node, from) = (&context.node, request.from);
     let mut records = partition.read(request, positions, &node.cold_reads).await?;
     // A copy stays in memory until the client has read it, and a file region does not.
-    if node.reply_budget.used() > node.reply_budget.total() / 2 {
+    if node.budgets.replies.used() > node.budgets.replies.total() / 2 {
         records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
     }
     if request.isolation == IsolationLevel::ReadUncommitted {

@@ -97,7 +97,7 @@ async fn create(
     let config = config(context)?;
     let id = new_id();
     let hmac = keys::token_hmac(&config.secret, &id);
-    let passwords = &context.node.sasl.passwords;
+    let passwords = &context.node.security.sasl.passwords;
     let credentials = passwords.derive_new(STANDARD.encode(&hmac).into()).await;
     let issued = context.node.env.clock.wall();
     let max = after(

@@ -50,9 +50,12 @@ impl Handler for DescribeAcls {
         let image = node.image();
         let sizes = image.acls().matching(&filter).map(Acl::text_bytes);
         let bytes: usize = sizes.map(|bytes| bytes + ACL_OVERHEAD_BYTES).sum();
-        let bytes = bytes.min(node.reply_budget.total() / 2);
+        let bytes = bytes.min(node.budgets.replies.total() / 2);
         let cause = WaitCause::ResponseMemory;
-        let held = node.reply_budget.reserve_reported(bytes, &node.env, cause);
+        let held = node
+            .budgets
+            .replies
+            .reserve_reported(bytes, &node.env, cause);
         let held = held.await.ok();
         let response = DescribeAclsResponse {
             resources: by_pattern(image.acls().matching(&filter)),

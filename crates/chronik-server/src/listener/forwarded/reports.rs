@@ -33,7 +33,7 @@ pub(super) fn clients(node: &Broker) -> Value {
 /// Without Describe on the cluster, a user gets only its own denials.
 pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
     let is_restricted = !node.may(caller, AclOperation::Describe, Resource::CLUSTER);
-    (node.audit).denials(is_restricted.then_some(caller.principal))
+    (node.security.audit).denials(is_restricted.then_some(caller.principal))
 }
 
 /// The followers outside the ISR, of the topics that the user may describe.

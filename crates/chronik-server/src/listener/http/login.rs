@@ -157,7 +157,7 @@ pub(super) async fn log_in(
 /// Accepts a token that any listener with OAUTHBEARER accepts.
 async fn check_bearer(node: &Broker, token: &str) -> Result<Identity, Failure> {
     let mut failure = Failure::UnsupportedMechanism;
-    for listener in node.sasl.jwks.keys() {
+    for listener in node.security.sasl.jwks.keys() {
         match node.check_bearer(listener, token).await {
             Ok(identity) => return Ok(identity),
             Err(_) if matches!(failure, Failure::Unavailable(_)) => {}
@@ -168,7 +168,7 @@ async fn check_bearer(node: &Broker, token: &str) -> Result<Identity, Failure> {
 }
 
 fn unauthorized(node: &Broker) -> Response {
-    let bearer = (!node.sasl.jwks.is_empty()).then_some(r#"Bearer realm="chronik""#);
+    let bearer = (!node.security.sasl.jwks.is_empty()).then_some(r#"Bearer realm="chronik""#);
     let schemes = [r#"Basic realm="chronik", charset="UTF-8""#].into_iter();
     let headers = AppendHeaders(schemes.chain(bearer).map(|text| (WWW_AUTHENTICATE, text)));
     (

@@ -23,15 +23,15 @@ pub(super) async fn render(node: &Broker) -> String {
     add_open_transactions(&mut scrape, node);
     add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
-    node.quotas.add_metrics(&mut scrape);
+    node.security.quotas.add_metrics(&mut scrape);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.transactions.add_metrics(&mut scrape).await;
     node.image_age().add_metrics(&mut scrape);
-    node.tls.add_metrics(&mut scrape);
+    node.security.tls.add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);
-    node.sasl.metrics.add_metrics(&mut scrape);
+    node.security.sasl.metrics.add_metrics(&mut scrape);
     let usage = task::blocking(ProcessUsage::read).await;
     process_metrics::render(&usage, chronik_io::open_files_max()) + &node.metrics.render(scrape)
 }
@@ -118,11 +118,15 @@ fn add_resources(scrape: &mut Scrape, node: &Broker) {
     let help = "Free bytes on the data directory's filesystem.";
     scrape.gauge("disk_available_bytes", help, available);
     let help = "Memory budget for requests.";
-    scrape.gauge("memory_budget_bytes", help, node.request_budget.total());
+    scrape.gauge("memory_budget_bytes", help, node.budgets.requests.total());
     let help = "Memory reserved for requests.";
-    scrape.gauge("memory_budget_used_bytes", help, node.request_budget.used());
+    scrape.gauge(
+        "memory_budget_used_bytes",
+        help,
+        node.budgets.requests.used(),
+    );
     let help = "Memory reserved for responses.";
-    scrape.gauge("reply_budget_used_bytes", help, node.reply_budget.used());
+    scrape.gauge("reply_budget_used_bytes", help, node.budgets.replies.used());
     scrape.gauge(
         "fetch_sessions",
         "Open fetch sessions.",

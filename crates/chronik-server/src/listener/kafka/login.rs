@@ -109,8 +109,18 @@ impl Connection {
             end = self.run() => end,
         };
         match end {
-            End::SessionRevoked => self.node.sasl.metrics.count_ended_session("revoked"),
-            End::SessionExpired => self.node.sasl.metrics.count_ended_session("expired"),
+            End::SessionRevoked => self
+                .node
+                .security
+                .sasl
+                .metrics
+                .count_ended_session("revoked"),
+            End::SessionExpired => self
+                .node
+                .security
+                .sasl
+                .metrics
+                .count_ended_session("expired"),
             _ => {}
         }
         end
@@ -138,7 +148,7 @@ impl Connection {
         let success = self.authenticate(None).await?;
         self.reader.set_login_bytes_max(usize::MAX);
         let source = success.identity.source.clone();
-        let (registration, revocation) = self.node.sasl.sessions.register(source);
+        let (registration, revocation) = self.node.security.sasl.sessions.register(source);
         self.session = Some(Session {
             mechanism: success.mechanism,
             expiry: success.expiry,
@@ -186,7 +196,7 @@ impl Connection {
         let is_first = handshake.is_none();
         let pressed = async {
             tokio::time::sleep(PRESSED_TIMEOUT).await;
-            node.connection_slots.pressure().until_on().await;
+            node.budgets.connection_slots.pressure().until_on().await;
         };
         let outcome = tokio::select! {
             biased;

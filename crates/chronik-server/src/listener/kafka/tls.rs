@@ -27,7 +27,7 @@ pub(super) async fn open(
         let (read, write) = socket.into_split();
         return Some((ReadHalf::Plain(read), WriteHalf::Plain(write)));
     }
-    let tls = node.tls.listener(&info.listener);
+    let tls = node.security.tls.listener(&info.listener);
     let tls = tls.expect("a node with a TLS listener has loaded its key store");
     // Boxed, so that the task of a connection does not carry the handshake's state for life.
     match Box::pin(handshake(node, &tls, socket, info)).await {
@@ -51,7 +51,7 @@ async fn handshake(
     let (read, write) = socket.into_split();
     let pressed = async {
         tokio::time::sleep(PRESSED_TIMEOUT).await;
-        node.connection_slots.pressure().until_on().await;
+        node.budgets.connection_slots.pressure().until_on().await;
     };
     let established = tokio::select! {
         biased;
@@ -60,7 +60,8 @@ async fn handshake(
     };
     let anonymous = Principal::anonymous();
     let refuse = |subject: Option<&str>, reason: String| {
-        node.audit
+        node.security
+            .audit
             .login_failed(caller_of(info, &anonymous), MECHANISM, subject, &reason);
         Some(reason)
     };
@@ -78,7 +79,9 @@ async fn handshake(
             let reason = format!("no rule of ssl.principal.mapping.rules matches {subject}");
             return Err(refuse(Some(&subject), reason));
         };
-        node.audit.login(caller_of(info, &principal), MECHANISM);
+        node.security
+            .audit
+            .login(caller_of(info, &principal), MECHANISM);
         *info.principal.lock() = principal;
     }
     Ok((established.reader, established.writer))

@@ -55,7 +55,7 @@ async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedSta
 async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
     let bytes = frame.into_bytes().slice(4..);
-    let mut reservation = node.request_budget.begin(bytes.len(), 1 << 20, false);
+    let mut reservation = node.budgets.requests.begin(bytes.len(), 1 << 20, false);
     reservation.complete().await;
     let frame = Frame {
         bytes,

@@ -33,7 +33,7 @@ pub(super) async fn run(
     let healthy_at = watch::Sender::new(Some(clock.now()));
     let sender = HeartbeatSender::new(clock, raft, Arc::clone(&sessions), peers);
     let sending = Box::pin(sender.run(broker_epoch, healthy_at.subscribe()));
-    let sending: task::BoxFuture<'static, ()> = match node.internal {
+    let sending: task::BoxFuture<'static, ()> = match node.addresses.internal {
         Some(_) => Box::pin(task::on_own_thread(sending)),
         None => sending,
     };

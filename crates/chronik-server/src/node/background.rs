@@ -1,0 +1,81 @@
+//! Spawns the background tasks of a node.
+
+use std::sync::Arc;
+
+use chronik_io::task::Owners;
+use chronik_raft::RaftNode;
+
+use crate::broker::Broker;
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::{lost_voters, membership};
+use crate::tasks::lifecycle::{self, PreviousRun};
+use crate::tasks::{
+    alter_partition, credentials, liveness_probe, moves, partition_maintenance, repair, retention,
+    scrub, transaction_markers, vote_offer,
+};
+use crate::telemetry::stalls;
+
+/// The tasks that keep the node in its cluster and its replicas in sync.
+pub(super) fn spawn_cluster_tasks(
+    broker: &Arc<Broker>,
+    raft: &RaftNode,
+    sessions: Arc<BrokerSessions>,
+    previous_run: &Arc<PreviousRun>,
+    tasks: &mut Owners,
+) {
+    let (env, replicas) = (&broker.env, &broker.replicas);
+    let node = || Arc::clone(broker);
+    let lifecycle = lifecycle::run(
+        node(),
+        Arc::clone(previous_run),
+        raft.clone(),
+        Arc::clone(&sessions),
+    );
+    tasks.spawn("lifecycle", lifecycle);
+    tasks.spawn(
+        "liveness probe",
+        liveness_probe::probe_suspects(node(), sessions),
+    );
+    tasks.spawn("alter partition", alter_partition::run(node()));
+    let membership = membership::run(env.clock.clone(), broker.image.clone(), raft.clone());
+    tasks.spawn("membership", membership);
+    let maintenance = partition_maintenance::run(node(), raft.clone());
+    tasks.spawn("partition maintenance", maintenance);
+    let high_watermarks = Arc::clone(&replicas.replication().high_watermarks);
+    tasks.spawn(
+        "high watermark checkpoint",
+        high_watermarks.keep(Arc::clone(replicas)),
+    );
+    tasks.spawn("moves", moves::run(node(), raft.clone()));
+    tasks.spawn("replica lag", Arc::clone(replicas).watch_deadlines());
+    let (path, peers) = (broker.data_dir.path.clone(), Arc::clone(&broker.peers));
+    let watch = lost_voters::watch(env.clone(), path, raft.clone(), peers);
+    tasks.spawn("lost voters", watch);
+}
+
+/// The tasks that need only the broker.
+pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
+    let node = Arc::clone(broker);
+    tasks.spawn("disk space", async move { node.disk_space.watch().await });
+    let node = Arc::clone(broker);
+    tasks.spawn("audit", async move {
+        node.security.audit.report_dropped().await
+    });
+    for watcher in broker.security.tls.watchers(&broker.env.clock) {
+        tasks.spawn("tls reload", watcher);
+    }
+    tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
+    tasks.spawn("credentials", credentials::run(Arc::clone(broker)));
+    for (listener, jwks) in &broker.security.sasl.jwks {
+        tasks.spawn("jwks", Arc::clone(jwks).refresh(listener.clone()));
+    }
+    tasks.spawn(
+        "transaction markers",
+        transaction_markers::run(Arc::clone(broker)),
+    );
+    tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
+    tasks.spawn("repair", repair::run(Arc::clone(broker)));
+    tasks.spawn("stalls", stalls::log(broker.env.clone()));
+    let node = Arc::clone(broker);
+    tasks.spawn("retention", async move { retention::run(&node).await });
+}

@@ -1,0 +1,431 @@
+//! The stages of a start, each built from the earlier ones: setup, storage, cluster, broker.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use chronik_controller::{Controller, ControllerSettings, MetadataImage};
+use chronik_io::Env;
+use chronik_io::net::TcpListener;
+use chronik_io::task::{self, Owners};
+use chronik_log::LogManager;
+use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
+use chronik_settings::{
+    Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter, features,
+};
+use chronik_types::BrokerEpoch;
+use tokio::sync::watch;
+
+use super::sizing::Sizing;
+use super::{Node, StartError, background, budgets, listeners, storage};
+use crate::broker::fetch_session::FetchSessions;
+use crate::broker::producer_ids::ProducerIds;
+use crate::broker::{Addresses, Broker, Refusals};
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::listener::http::gateway::Console;
+use crate::listener::http::{self, Pages};
+use crate::listener::{self, peer::Services};
+use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::controller_client::ControllerClient;
+use crate::metadata::controller_runtime::{self, ControllerQueue};
+use crate::metadata::formation::{self, Formation};
+use crate::metadata::lost_voters;
+use crate::metadata::quorum::QuorumClient;
+use crate::metadata::read_barrier::ReadBarrier;
+use crate::metadata::recovery::Recovery;
+use crate::net::bind::bind;
+use crate::peer::{Peers, Secret};
+use crate::replica::high_watermark_checkpoint::HighWatermarks;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::replication::Replication;
+use crate::replica::replication::fetcher::Fetchers;
+use crate::resources::cold_read_throttle::ColdReadThrottle;
+use crate::resources::data_dir::DataDir;
+use crate::resources::disk_space::DiskSpace;
+use crate::security::Security;
+use crate::security::audit::Audit;
+use crate::security::quota::Quotas;
+use crate::security::sasl::Sasl;
+use crate::security::tls::NodeTls;
+use crate::tasks::lifecycle::PreviousRun;
+use crate::tasks::metadata_publisher;
+use crate::telemetry::clients::Clients;
+use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::log_levels::LogLevels;
+use crate::telemetry::metrics::Metrics;
+
+/// Runs all stages, and returns when the listeners are bound.
+pub(super) async fn node(
+    env: Env,
+    config: NodeConfig,
+    log_levels: Arc<dyn LogLevels>,
+    console: Option<Console>,
+) -> Result<Node, StartError> {
+    let mut tasks = Owners::new(&env.exit);
+    let setup = Setup::new(env, config, log_levels)?;
+    let pages = Pages {
+        health: setup.health.clone(),
+        recovery: Arc::default(),
+        node: Arc::new(OnceLock::new()),
+    };
+    let http = setup.serve_http(&pages, console, &mut tasks).await?;
+    let storage = Storage::open(&setup, &pages).await?;
+    let mut cluster = Cluster::start(&setup, &storage).await?;
+
+    let (image, published) = watch::channel(Arc::new(MetadataImage::default()));
+    let broker = Arc::new(broker(setup, &storage, &cluster, published));
+    let _ = pages.node.set(Arc::clone(&broker));
+    listeners::log_addresses(&broker.config, &cluster.kafka, http);
+
+    let publisher = metadata_publisher::publish(
+        cluster.raft.subscribe(),
+        Arc::clone(&broker.replicas),
+        Arc::clone(&broker.groups),
+        Arc::clone(&broker.transactions),
+        Arc::clone(&broker.peers),
+        image,
+    );
+    task::spawn_owner(&broker.env.exit, "publisher", publisher);
+    if let Some(listener) = cluster.internal_listener.take() {
+        let services = cluster.services(&broker);
+        tasks.spawn("peer listener", listener::peer::accept(services, listener));
+    }
+    tasks.spawn("formation", cluster.formation.run());
+    let (raft, previous_run) = (cluster.raft, storage.previous_run);
+    background::spawn_cluster_tasks(&broker, &raft, cluster.sessions, &previous_run, &mut tasks);
+    background::spawn_local_tasks(&broker, &mut tasks);
+    for (endpoint, listener) in broker.config.listeners.iter().zip(cluster.kafka_listeners) {
+        let name = endpoint.name.clone().into();
+        let accept = listener::kafka::accept(Arc::clone(&broker), listener, name);
+        tasks.spawn("kafka listener", accept);
+    }
+    Ok(Node {
+        broker,
+        raft,
+        previous_run,
+        kafka: cluster.kafka,
+        http,
+        tasks,
+    })
+}
+
+/// What follows from the settings alone.
+struct Setup {
+    env: Env,
+    config: Arc<NodeConfig>,
+    health: Health,
+    security: Security,
+    log_levels: Arc<dyn LogLevels>,
+}
+
+impl Setup {
+    fn new(
+        env: Env,
+        config: NodeConfig,
+        log_levels: Arc<dyn LogLevels>,
+    ) -> Result<Self, StartError> {
+        let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
+        let health = Health::new();
+        let security = Security {
+            tls,
+            sasl: Sasl::new(&env, &config).map_err(StartError::Sasl)?,
+            quotas: Arc::new(Quotas::new(env.clock.clone(), config.quota_windows)),
+            audit: Audit::new(env.clock.clone()),
+        };
+        Ok(Self {
+            env,
+            config: Arc::new(config),
+            health,
+            security,
+            log_levels,
+        })
+    }
+
+    /// Opens the HTTP listener first, so that it can report the later stages.
+    async fn serve_http(
+        &self,
+        pages: &Pages,
+        console: Option<Console>,
+        tasks: &mut Owners,
+    ) -> Result<Option<SocketAddr>, StartError> {
+        let Some(endpoint) = &self.config.http else {
+            return Ok(None);
+        };
+        let tls = self.security.tls.listener(HTTP_LISTENER);
+        let address = http::serve(endpoint, tls, pages.clone(), console, tasks).await;
+        address.map(Some).map_err(StartError::Bind)
+    }
+}
+
+/// The locked data directory and its recovered logs.
+struct Storage {
+    data_dir: Arc<DataDir>,
+    logs: LogManager,
+    disk_space: Arc<DiskSpace>,
+    has_partitions: bool,
+    previous_run: Arc<PreviousRun>,
+}
+
+impl Storage {
+    async fn open(setup: &Setup, pages: &Pages) -> Result<Self, StartError> {
+        let Setup { env, config, .. } = setup;
+        let voters = voters(config);
+        let is_listed = voters.iter().any(|v| v.node_id == config.node_id);
+        // Checked before the directory is created and bound to this node id.
+        if !is_listed && config.join.is_empty() && !DataDir::is_in_cluster(env, &config.data_dir) {
+            return Err(StartError::NotListed(config.node_id, voters));
+        }
+        // An address in use is reported before recovery removes the clean-shutdown marker.
+        for endpoint in &config.listeners {
+            drop(bind(endpoint).await.map_err(StartError::Bind)?);
+        }
+        let data_dir = Arc::new(storage::open(env, config, is_alone(config)).await?);
+        lost_voters::check_mark(env, &data_dir.path).await;
+
+        setup.health.enter(Stage::Recovering);
+        let progress = Arc::clone(&pages.recovery);
+        let (logs, report) = storage::recover(env, config, &data_dir, progress).await?;
+        let reserve = config.disk_reserve_bytes;
+        let disk_space = DiskSpace::new(env.clone(), data_dir.path.clone(), reserve);
+        let disk_space = Arc::new(disk_space.with_journal(logs.clone()));
+        disk_space.refresh();
+        Ok(Self {
+            has_partitions: !logs.all().is_empty(),
+            previous_run: Arc::new(storage::previous_run(&logs, &report)),
+            data_dir,
+            logs,
+            disk_space,
+        })
+    }
+}
+
+/// This node as a member of its cluster: replicas, the metadata log, and the bound listeners.
+struct Cluster {
+    member: Member,
+    peers: Arc<Peers>,
+    replicas: Arc<ReplicaManager>,
+    raft: RaftNode,
+    controller: ControllerQueue,
+    sessions: Arc<BrokerSessions>,
+    formation: Formation,
+    broker_epoch: watch::Sender<Option<BrokerEpoch>>,
+    kafka_listeners: Vec<TcpListener>,
+    kafka: Vec<SocketAddr>,
+    internal_listener: Option<TcpListener>,
+    internal: Option<Endpoint>,
+}
+
+impl Cluster {
+    async fn start(setup: &Setup, storage: &Storage) -> Result<Self, StartError> {
+        let (Setup { env, config, .. }, data_dir) = (setup, &storage.data_dir);
+        setup.health.enter(Stage::Joining);
+        let member = Member {
+            node_id: config.node_id,
+            directory_id: data_dir.directory_id,
+        };
+        let peers = Arc::new(peers(setup, data_dir, member));
+        let replicas = replica_manager(setup, storage, &peers);
+        let raft = start_raft(env, config, data_dir, member, Arc::clone(&peers)).await?;
+        if storage.has_partitions && !raft.is_initialized().await {
+            return Err(StartError::NoMetadata(data_dir.path.clone()));
+        }
+        formation::warn_of_what_is_over(config, &raft.metrics());
+
+        let (kafka_listeners, kafka) = listeners::for_clients(config).await?;
+        // The list only forms a cluster; from then on its members count.
+        let has_others = !is_alone(config) || raft.metrics().members.len() > 1;
+        let (internal_listener, internal) = listeners::for_nodes(config, has_others).await?.unzip();
+        let sessions = Arc::new(BrokerSessions::new(match internal {
+            Some(_) => config.broker_sessions,
+            None => config.broker_sessions.without_peers(),
+        }));
+        let controller =
+            controller_runtime::start(env, &raft, controller_of(config), Arc::clone(&sessions));
+        let broker_epoch = watch::Sender::new(None);
+        let formation = Formation::new(
+            env.clone(),
+            Arc::clone(data_dir),
+            raft.clone(),
+            Arc::clone(&peers),
+            formation::Part {
+                voters: voters(config),
+                join: config.join.clone(),
+                with_majority: config.form_with_majority,
+                address: internal
+                    .as_ref()
+                    .map_or_else(String::new, Endpoint::address),
+                has_partitions: storage.has_partitions,
+                broker_epoch: broker_epoch.subscribe(),
+                duplicate_max: config.registration_timeout,
+            },
+        );
+        Ok(Self {
+            member,
+            peers,
+            replicas,
+            raft,
+            controller,
+            sessions,
+            formation,
+            broker_epoch,
+            kafka_listeners,
+            kafka,
+            internal_listener,
+            internal,
+        })
+    }
+
+    /// What the internal listener serves to other nodes.
+    fn services(&self, broker: &Arc<Broker>) -> Services {
+        Services {
+            member: self.member,
+            cluster_id: broker.data_dir.cluster_id(),
+            secret: Secret::new(&broker.config.cluster_secret),
+            tls: broker.security.tls.context(INTERNAL_LISTENER),
+            requires_tls: broker.config.internal_tls == InternalTls::Require,
+            rng: broker.env.rng.clone(),
+            raft: self.raft.clone(),
+            controller: self.controller.clone(),
+            formation: self.formation.clone(),
+            recovery: Arc::clone(&broker.recovery),
+            sessions: Arc::clone(&self.sessions),
+            replicas: Arc::clone(&self.replicas),
+            peers: Arc::clone(&self.peers),
+            broker: Arc::clone(broker),
+        }
+    }
+}
+
+fn broker(
+    setup: Setup,
+    storage: &Storage,
+    cluster: &Cluster,
+    image: watch::Receiver<Arc<MetadataImage>>,
+) -> Broker {
+    let Setup { env, config, .. } = &setup;
+    let Cluster {
+        peers,
+        replicas,
+        raft,
+        ..
+    } = cluster;
+    let budgets = budgets::budgets(env, config);
+    let groups = GroupCoordinator::new(env, config, Arc::clone(replicas), budgets.groups);
+    let transactions =
+        TransactionCoordinator::new(env, config, Arc::clone(replicas), budgets.transactions);
+    let recovery = Recovery::new(env.clock.clone(), raft.clone(), Arc::clone(peers));
+    Broker {
+        addresses: Addresses {
+            advertised: listeners::advertised(config, &cluster.kafka),
+            internal: cluster.internal.clone(),
+        },
+        budgets: budgets.clients,
+        cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
+        data_dir: Arc::clone(&storage.data_dir),
+        disk_space: Arc::clone(&storage.disk_space),
+        replicas: Arc::clone(replicas),
+        fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+        producer_ids: ProducerIds::default(),
+        groups: Arc::new(groups),
+        transactions: Arc::new(transactions),
+        image,
+        broker_epoch: cluster.broker_epoch.clone(),
+        read_barrier: ReadBarrier::new(env.clock.clone()),
+        controller: ControllerClient::new(
+            cluster.controller.clone(),
+            raft.clone(),
+            Arc::clone(peers),
+        ),
+        quorum: QuorumClient::new(raft.clone(), Arc::clone(peers)),
+        recovery: Arc::new(recovery),
+        peers: Arc::clone(peers),
+        metrics: Metrics::new(),
+        clients: Clients::default(),
+        refusals: Refusals::default(),
+        health: setup.health,
+        log_levels: setup.log_levels,
+        security: setup.security,
+        config: setup.config,
+        env: setup.env,
+    }
+}
+
+fn peers(setup: &Setup, data_dir: &DataDir, member: Member) -> Peers {
+    let Setup { env, config, .. } = setup;
+    let peers = Peers::new(
+        member,
+        data_dir.cluster_id(),
+        Secret::new(&config.cluster_secret),
+        env.rng.clone(),
+        env.clock.clone(),
+    );
+    let tls = setup.security.tls.context(INTERNAL_LISTENER);
+    peers.with_tls(tls.filter(|_| config.internal_tls >= InternalTls::Connect))
+}
+
+fn replica_manager(setup: &Setup, storage: &Storage, peers: &Arc<Peers>) -> Arc<ReplicaManager> {
+    let Setup { env, config, .. } = setup;
+    let (path, interval) = (
+        storage.data_dir.path.clone(),
+        config.high_watermark_interval,
+    );
+    let replication = Replication::new(
+        config.node_id,
+        env.clock.clone(),
+        config.replica_lag_max,
+        Arc::clone(&storage.disk_space),
+        Arc::new(HighWatermarks::read(env.clone(), path, interval)),
+    );
+    ReplicaManager::new(
+        storage.logs.clone(),
+        Arc::clone(config),
+        replication,
+        Fetchers::new(env.clone(), Arc::clone(peers)),
+        env.rng.uuid(),
+    )
+}
+
+/// Whether the settings describe a cluster of this node only.
+fn is_alone(config: &NodeConfig) -> bool {
+    config.join.is_empty()
+        && matches!(&voters(config)[..], [only] if only.node_id == config.node_id)
+}
+
+/// The listed voters; a node without a list is one of its own.
+fn voters(config: &NodeConfig) -> Vec<Voter> {
+    if !config.voters.is_empty() {
+        return config.voters.clone();
+    }
+    vec![Voter {
+        node_id: config.node_id,
+        // It matters once there are others.
+        address: String::new(),
+    }]
+}
+
+async fn start_raft(
+    env: &Env,
+    config: &NodeConfig,
+    data_dir: &DataDir,
+    member: Member,
+    peers: Arc<Peers>,
+) -> Result<RaftNode, StartError> {
+    let dir = data_dir.path.join("metadata");
+    let mut options = RaftOptions::new(env.clone(), dir, member, peers);
+    options.cluster_id = *data_dir.cluster_id().borrow();
+    options.snapshots = config.metadata_snapshots;
+    Sizing::new(env, config, &data_dir.path).limit_metadata_log(&mut options);
+    options.timing = RaftTiming::for_round_trip(config.quorum_round_trip_max);
+    RaftNode::start(options).await.map_err(StartError::Metadata)
+}
+
+fn controller_of(config: &NodeConfig) -> Controller {
+    Controller::new(ControllerSettings {
+        default_partitions: config.num_partitions,
+        default_replication_factor: config.default_replication_factor,
+        offsets_replication_factor: config.groups.offsets_replication_factor,
+        transactions_replication_factor: config.transactions.log_replication_factor,
+        partitions_per_node_max: config.partitions_per_node_max,
+        node: config.node_id,
+        features: features::supported(),
+    })
+}

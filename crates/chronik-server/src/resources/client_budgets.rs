@@ -1,0 +1,14 @@
+//! The memory pools that client connections are charged to.
+
+use super::memory_budget::Budget;
+use super::request_budget::RequestBudget;
+
+/// What a node may hold for its clients' connections, by purpose.
+pub(crate) struct ClientBudgets {
+    pub(crate) requests: RequestBudget,
+    pub(crate) replies: Budget,
+    /// Fetch sessions, and responses that clients leave unread.
+    pub(crate) connections: Budget,
+    /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
+    pub(crate) connection_slots: Budget,
+}

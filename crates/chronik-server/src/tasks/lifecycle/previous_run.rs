@@ -1,0 +1,43 @@
+//! What the previous process left in the data directory, which the registration reports.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_types::{BrokerEpoch, PartitionId, TopicId};
+
+/// The outcome of log recovery, as far as the controller needs it to choose leaders.
+pub(crate) struct PreviousRun {
+    /// Its broker epoch, if it stopped cleanly.
+    pub(super) broker_epoch: Option<BrokerEpoch>,
+    /// Partitions whose logs recovery found damaged.
+    pub(super) damaged: Vec<(TopicId, PartitionId)>,
+    /// Partitions whose newest records a crash may have taken.
+    pub(super) unsynced: Vec<(TopicId, PartitionId)>,
+    /// Whether this process has sent a registration, which the controller may have committed.
+    is_reported: AtomicBool,
+}
+
+impl PreviousRun {
+    pub(crate) fn new(
+        broker_epoch: Option<BrokerEpoch>,
+        damaged: Vec<(TopicId, PartitionId)>,
+        unsynced: Vec<(TopicId, PartitionId)>,
+    ) -> Self {
+        Self {
+            broker_epoch,
+            damaged,
+            unsynced,
+            is_reported: AtomicBool::new(false),
+        }
+    }
+
+    /// Called before a registration is sent.
+    pub(super) fn mark_reported(&self) {
+        self.is_reported.store(true, Ordering::Relaxed);
+    }
+
+    /// The previous broker epoch, as long as no registration can have replaced it.
+    pub(crate) fn unreplaced_broker_epoch(&self) -> Option<BrokerEpoch> {
+        let is_reported = self.is_reported.load(Ordering::Relaxed);
+        self.broker_epoch.filter(|_| !is_reported)
+    }
+}
