@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use chronik_client::{Acks, Client, ConnectionOptions, OffsetSpec};
+use chronik_io::task::LocalBoxFuture;
 use chronik_types::PartitionId;
 use chronik_verify::{TemporaryTopic, content};
 use tokio::sync::watch;
@@ -120,55 +121,59 @@ impl Context {
 /// Runs a benchmark on a new, empty topic. `fault` is injected that long after the warm-up.
 ///
 /// Fails if the clients cannot start; later errors are in the report.
-pub async fn run(
-    client: &Client,
-    topic: &TemporaryTopic,
-    options: &Options,
-    fault: Option<(Duration, Fault<'_>)>,
-    progress: &dyn Fn(Progress),
-) -> Result<Report, String> {
-    options.check(topic.partitions)?;
-    let context = Context::new(
-        client,
-        &topic.name,
-        topic.partitions,
-        options,
-        Instant::now(),
-    );
-    let (mut producers, mut writers) = (Vec::new(), Vec::new());
-    for id in 0..options.producers {
-        let context = Arc::clone(&context);
-        match options.workload {
-            Workload::Transactions(load) => writers.push(Writer::connect(context, load, id).await?),
-            _ => producers.push(Producer::connect(context, id).await?),
+pub fn run<'a>(
+    client: &'a Client,
+    topic: &'a TemporaryTopic,
+    options: &'a Options,
+    fault: Option<(Duration, Fault<'a>)>,
+    progress: &'a dyn Fn(Progress),
+) -> LocalBoxFuture<'a, Result<Report, String>> {
+    Box::pin(async move {
+        options.check(topic.partitions)?;
+        let context = Context::new(
+            client,
+            &topic.name,
+            topic.partitions,
+            options,
+            Instant::now(),
+        );
+        let (mut producers, mut writers) = (Vec::new(), Vec::new());
+        for id in 0..options.producers {
+            let context = Arc::clone(&context);
+            match options.workload {
+                Workload::Transactions(load) => {
+                    writers.push(Writer::connect(context, load, id).await?)
+                }
+                _ => producers.push(Producer::connect(context, id).await?),
+            }
         }
-    }
-    // Metadata names the leader of a new partition before that broker accepts records for it.
-    high_watermarks(&context.target).await?;
-    let broker = environment::broker(&context.target, topic).await;
-    let mut run = Run {
-        context,
-        progress,
-        report: Report {
-            format: report::FORMAT,
-            workload: options.workload.name().to_owned(),
-            label: options.label.clone(),
-            started_unix_ms: content::now().as_millis(),
-            broker: broker.map_err(|error| format!("cannot describe the cluster: {error}"))?,
-            client: environment::settings(options),
-            machine: environment::machine(),
-            ..Report::default()
-        },
-    };
-    let executed = match options.workload {
-        Workload::Transactions(load) => Box::pin(run.transact(load, writers)).await,
-        _ => Box::pin(run.execute(producers, fault)).await,
-    };
-    if let Err(error) = executed {
-        run.report.errors.push(error);
-    }
-    run.report.conclude();
-    Ok(run.report)
+        // Metadata names the leader of a new partition before that broker accepts records for it.
+        high_watermarks(&context.target).await?;
+        let broker = environment::broker(&context.target, topic).await;
+        let mut run = Run {
+            context,
+            progress,
+            report: Report {
+                format: report::FORMAT,
+                workload: options.workload.name().to_owned(),
+                label: options.label.clone(),
+                started_unix_ms: content::now().as_millis(),
+                broker: broker.map_err(|error| format!("cannot describe the cluster: {error}"))?,
+                client: environment::settings(options),
+                machine: environment::machine(),
+                ..Report::default()
+            },
+        };
+        let executed = match options.workload {
+            Workload::Transactions(load) => Box::pin(run.transact(load, writers)).await,
+            _ => Box::pin(run.execute(producers, fault)).await,
+        };
+        if let Err(error) = executed {
+            run.report.errors.push(error);
+        }
+        run.report.conclude();
+        Ok(run.report)
+    })
 }
 
 struct Run<'a> {

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use chronik_io::Clock;
 use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::MetadataRequest;
 use chronik_protocol::generated::metadata_request::MetadataRequestTopic;
 use chronik_protocol::{ApiKey, Request, Str};
@@ -126,20 +127,22 @@ impl Client {
     }
 
     /// As [`Self::connect`], with options. Every address is tried once.
-    pub async fn connect_with(
+    pub fn connect_with(
         bootstrap: &[String],
         options: ClientOptions,
-    ) -> Result<Self, ClientError> {
-        let client = Self(Arc::new(Inner {
-            pool: Pool::new(options.connection.clone()),
-            options,
-            bootstrap: bootstrap.to_vec(),
-            clock: Clock::real(),
-            cluster: Mutex::new(Arc::default()),
-            doubts: AtomicUsize::new(0),
-        }));
-        client.refresh(Some(&[]), IfMissing::Fail).await?;
-        Ok(client)
+    ) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let client = Self(Arc::new(Inner {
+                pool: Pool::new(options.connection.clone()),
+                options,
+                bootstrap: bootstrap.to_vec(),
+                clock: Clock::real(),
+                cluster: Mutex::new(Arc::default()),
+                doubts: AtomicUsize::new(0),
+            }));
+            client.refresh(Some(&[]), IfMissing::Fail).await?;
+            Ok(client)
+        })
     }
 
     /// What is known about the cluster, without asking.
@@ -148,47 +151,57 @@ impl Client {
     }
 
     /// Asks about all topics.
-    pub async fn all_topics(&self) -> Result<BTreeMap<String, Topic>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.refresh(None, IfMissing::Fail).await {
-                Ok(_) => return Ok(self.cluster().topics.clone()),
-                Err(error) => retry.again(error).await?,
+    pub fn all_topics(&self) -> BoxFuture<'_, Result<BTreeMap<String, Topic>, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            loop {
+                match self.refresh(None, IfMissing::Fail).await {
+                    Ok(_) => return Ok(self.cluster().topics.clone()),
+                    Err(error) => retry.again(error).await?,
+                }
             }
-        }
+        })
     }
 
     /// Asks about one topic.
-    pub async fn topic(&self, name: &str, missing: IfMissing) -> Result<Topic, ClientError> {
-        let mut retry = self.retry();
-        // A topic that is being created has a while longer.
-        let patience = match missing {
-            IfMissing::Fail => self.options().unknown_topic_patience,
-            IfMissing::Create => self.options().unknown_topic_patience * 5,
-        };
-        let mut unknown = Retry::new(self.clock(), self.backoff(), patience);
-        loop {
-            match self.refresh(Some(&[name]), missing).await {
-                Ok(cluster) => match cluster.topics.get(name) {
-                    Some(topic) => return Ok(topic.clone()),
-                    None => {
-                        let error = ClientError::UnknownTopic(name.to_owned());
-                        // How long that was tried is of no interest.
-                        unknown
-                            .again(error)
-                            .await
-                            .map_err(|error| error.root().clone())?;
-                    }
-                },
-                Err(error) => retry.again(error).await?,
+    pub fn topic<'a>(
+        &'a self,
+        name: &'a str,
+        missing: IfMissing,
+    ) -> BoxFuture<'a, Result<Topic, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            // A topic that is being created has a while longer.
+            let patience = match missing {
+                IfMissing::Fail => self.options().unknown_topic_patience,
+                IfMissing::Create => self.options().unknown_topic_patience * 5,
+            };
+            let mut unknown = Retry::new(self.clock(), self.backoff(), patience);
+            loop {
+                match self.refresh(Some(&[name]), missing).await {
+                    Ok(cluster) => match cluster.topics.get(name) {
+                        Some(topic) => return Ok(topic.clone()),
+                        None => {
+                            let error = ClientError::UnknownTopic(name.to_owned());
+                            // How long that was tried is of no interest.
+                            unknown
+                                .again(error)
+                                .await
+                                .map_err(|error| error.root().clone())?;
+                        }
+                    },
+                    Err(error) => retry.again(error).await?,
+                }
             }
-        }
+        })
     }
 
     /// Whether a topic exists now: one request, which never creates it.
-    pub async fn has_topic(&self, name: &str) -> Result<bool, ClientError> {
-        let cluster = self.refresh(Some(&[name]), IfMissing::Fail).await?;
-        Ok(cluster.topics.contains_key(name))
+    pub fn has_topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, ClientError>> {
+        Box::pin(async move {
+            let cluster = self.refresh(Some(&[name]), IfMissing::Fail).await?;
+            Ok(cluster.topics.contains_key(name))
+        })
     }
 
     /// The options that it was made with.
@@ -240,37 +253,39 @@ impl Client {
 
     /// One question about some topics, or all of them, to any node. Topics that do not exist are
     /// absent from the result; other trouble with a topic is an error.
-    async fn refresh(
-        &self,
-        topics: Option<&[&str]>,
+    fn refresh<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
         missing: IfMissing,
-    ) -> Result<Arc<Cluster>, ClientError> {
-        let named = |name: &&str| MetadataRequestTopic {
-            name: Some(Str::from(*name)),
-            ..MetadataRequestTopic::default()
-        };
-        let request = MetadataRequest {
-            topics: topics.map(|topics| topics.iter().map(named).collect()),
-            allow_auto_topic_creation: missing == IfMissing::Create,
-            ..MetadataRequest::default()
-        };
-        let response = self.ask_any(&request).await?;
-        ClientError::check(ApiKey::Metadata, "", response.error_code, None)?;
-        let (cluster, failed) = {
-            let mut cache = self.cache();
-            let cluster = Arc::make_mut(&mut cache);
-            if topics.is_none() {
-                cluster.topics.clear();
+    ) -> BoxFuture<'a, Result<Arc<Cluster>, ClientError>> {
+        Box::pin(async move {
+            let named = |name: &&str| MetadataRequestTopic {
+                name: Some(Str::from(*name)),
+                ..MetadataRequestTopic::default()
+            };
+            let request = MetadataRequest {
+                topics: topics.map(|topics| topics.iter().map(named).collect()),
+                allow_auto_topic_creation: missing == IfMissing::Create,
+                ..MetadataRequest::default()
+            };
+            let response = self.ask_any(&request).await?;
+            ClientError::check(ApiKey::Metadata, "", response.error_code, None)?;
+            let (cluster, failed) = {
+                let mut cache = self.cache();
+                let cluster = Arc::make_mut(&mut cache);
+                if topics.is_none() {
+                    cluster.topics.clear();
+                }
+                let failed = cluster.update(&response);
+                (Arc::clone(&cache), failed)
+            };
+            for (topic, code) in failed {
+                if code != ErrorCode::UnknownTopicOrPartition && topics.is_some() {
+                    ClientError::check(ApiKey::Metadata, &topic, code.code(), None)?;
+                }
             }
-            let failed = cluster.update(&response);
-            (Arc::clone(&cache), failed)
-        };
-        for (topic, code) in failed {
-            if code != ErrorCode::UnknownTopicOrPartition && topics.is_some() {
-                ClientError::check(ApiKey::Metadata, &topic, code.code(), None)?;
-            }
-        }
-        Ok(cluster)
+            Ok(cluster)
+        })
     }
 
     /// Where a partition is led: from memory, else one question.

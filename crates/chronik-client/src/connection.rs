@@ -22,8 +22,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_io::task::BoxFuture;
 use chronik_io::{net, task};
-use chronik_protocol::{ApiKey, Limits, Request, Rope, Str, decode_response, encode_request};
+use chronik_protocol::{
+    ApiKey, EncodeError, Limits, Request, Rope, Str, decode_response, encode_request,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -95,6 +98,9 @@ struct Shared {
     state: Mutex<State>,
 }
 
+/// Not generic, so that it is compiled once and not for every API.
+type RawResponse = BoxFuture<'static, Result<Bytes, ClientError>>;
+
 type Answer = oneshot::Sender<Result<Bytes, ClientError>>;
 
 #[derive(Debug)]
@@ -121,33 +127,38 @@ impl Connection {
     }
 
     /// Connects to `host:port`, and logs in if the options have a SASL mechanism.
-    pub async fn connect_with(addr: &str, options: ConnectionOptions) -> Result<Self, ClientError> {
-        if let Some(transport) = options.transport.clone() {
-            return Ok(Self::spawn(addr, options, |queue, shared| async move {
-                transport::carry(transport, queue, &shared).await
-            }));
-        }
-        let (limit, sasl) = (options.connect_timeout, options.security.sasl.clone());
-        let opened = timeout(limit, Self::open(addr, options)).await;
-        let opened = opened.unwrap_or_else(|_| {
-            let message = format!("timed out after {limit:?}");
-            Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
-        });
-        let connection = opened.map_err(|error| {
-            let addr = addr.to_owned();
-            match tls::cause(&error) {
-                Some(error) => ClientError::Security { addr, error },
-                None => ClientError::Connect {
-                    addr,
-                    kind: error.kind(),
-                    message: error.to_string(),
-                },
+    pub fn connect_with(
+        addr: &str,
+        options: ConnectionOptions,
+    ) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move {
+            if let Some(transport) = options.transport.clone() {
+                return Ok(Self::spawn(addr, options, |queue, shared| async move {
+                    transport::carry(transport, queue, &shared).await
+                }));
             }
-        })?;
-        if let Some(sasl) = sasl {
-            Box::pin(connection.log_in(sasl)).await?;
-        }
-        Ok(connection)
+            let (limit, sasl) = (options.connect_timeout, options.security.sasl.clone());
+            let opened = timeout(limit, Self::open(addr, options)).await;
+            let opened = opened.unwrap_or_else(|_| {
+                let message = format!("timed out after {limit:?}");
+                Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
+            });
+            let connection = opened.map_err(|error| {
+                let addr = addr.to_owned();
+                match tls::cause(&error) {
+                    Some(error) => ClientError::Security { addr, error },
+                    None => ClientError::Connect {
+                        addr,
+                        kind: error.kind(),
+                        message: error.to_string(),
+                    },
+                }
+            })?;
+            if let Some(sasl) = sasl {
+                Box::pin(connection.log_in(sasl)).await?;
+            }
+            Ok(connection)
+        })
     }
 
     async fn open(addr: &str, options: ConnectionOptions) -> std::io::Result<Self> {
@@ -279,27 +290,27 @@ impl Connection {
         self.0.shared.enqueue(request, version, None)
     }
 
-    /// The answer's bytes, the header included.
-    fn send_raw<R: Request>(
-        &self,
-        request: &R,
-        version: i16,
-    ) -> impl Future<Output = Result<Bytes, ClientError>> + Send + 'static + use<R> {
-        let response = self.0.shared.send(request, version);
-        // Held until the response is there.
+    /// The bytes of the response, the header included.
+    fn send_raw<R: Request>(&self, request: &R, version: i16) -> RawResponse {
+        self.keep_open_for(self.0.shared.send(request, version))
+    }
+
+    fn keep_open_for(&self, response: RawResponse) -> RawResponse {
         let connection = self.clone();
-        async move {
+        Box::pin(async move {
             let response = response.await;
             drop(connection);
             response
-        }
+        })
     }
 
     /// Asks which versions the node speaks, and remembers them for [`Self::pick`].
-    pub async fn negotiate(&self) -> Result<(), ClientError> {
-        let ranges = versions::ask(self).await?;
-        self.0.shared.lock().ranges = Some(Arc::new(ranges));
-        Ok(())
+    pub fn negotiate(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let ranges = versions::ask(self).await?;
+            self.0.shared.lock().ranges = Some(Arc::new(ranges));
+            Ok(())
+        })
     }
 
     /// The highest version of an API that both sides speak. [`Self::negotiate`] comes first.
@@ -340,11 +351,21 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Gives the request an id and a place in the queue, both at once.
     fn enqueue<R: Request>(
         &self,
         request: &R,
         version: i16,
+        answer: Option<Answer>,
+    ) -> Result<(), ClientError> {
+        let encode = |id| encode_request(id, Some(&self.client_id), version, request);
+        self.enqueue_frame(R::KEY, &encode, answer)
+    }
+
+    /// Gives the request its correlation id and its position in the queue under one lock.
+    fn enqueue_frame(
+        &self,
+        api: ApiKey,
+        encode: &dyn Fn(i32) -> Result<Rope, EncodeError>,
         answer: Option<Answer>,
     ) -> Result<(), ClientError> {
         let mut state = self.lock();
@@ -352,14 +373,13 @@ impl Shared {
             return Err(failure.clone());
         }
         let id = state.next_id;
-        let frame = encode_request(id, Some(&self.client_id), version, request);
-        let frame = frame.map_err(|error| ClientError::Encode { api: R::KEY, error })?;
+        let frame = encode(id).map_err(|error| ClientError::Encode { api, error })?;
         state.next_id = id.checked_add(1).unwrap_or(0);
         if let Some(answer) = answer {
             state.pending.insert(id, answer);
         }
         if let Some(held) = &mut state.held
-            && !matches!(R::KEY, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+            && !matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
         {
             held.push(frame);
             return Ok(());
@@ -370,19 +390,21 @@ impl Shared {
     }
 
     /// Sends a request now; the future gives the bytes of its response.
-    fn send<R: Request>(
-        self: &Arc<Self>,
-        request: &R,
-        version: i16,
-    ) -> impl Future<Output = Result<Bytes, ClientError>> + Send + 'static + use<R> {
+    fn send<R: Request>(self: &Arc<Self>, request: &R, version: i16) -> RawResponse {
         let (sender, receiver) = oneshot::channel();
         let sent = self.enqueue(request, version, Some(sender));
-        let after = self.options.request_timeout;
-        let answer = timeout(after, receiver);
-        let (shared, api) = (Arc::clone(self), R::KEY);
-        async move {
-            sent?;
-            match answer.await {
+        self.response(R::KEY, sent.map(|()| receiver))
+    }
+
+    fn response(
+        self: &Arc<Self>,
+        api: ApiKey,
+        sent: Result<oneshot::Receiver<Result<Bytes, ClientError>>, ClientError>,
+    ) -> RawResponse {
+        let (shared, after) = (Arc::clone(self), self.options.request_timeout);
+        let answer = sent.map(|receiver| timeout(after, receiver));
+        Box::pin(async move {
+            match answer?.await {
                 Ok(Ok(result)) => result,
                 // Only a runtime that shuts down drops a sender silently.
                 Ok(Err(_)) => Err(shared.closed("the client is shutting down".into())),
@@ -392,7 +414,7 @@ impl Shared {
                     Err(ClientError::TimedOut { addr, api, after })
                 }
             }
-        }
+        })
     }
 
     /// Holds back all requests but those of SASL until [`Self::release`].

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_io::task::BoxFuture;
 use chronik_protocol::{BatchError, BatchHeader, RecordHeader, RecordIter};
 use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
 
@@ -151,70 +152,72 @@ pub struct Fetcher {
 
 impl Fetcher {
     /// Finds out where to start and stop. Reading begins with [`Self::next`].
-    pub async fn open(
+    pub fn open(
         client: Client,
         ranges: &[PartitionRange],
         options: FetcherOptions,
-    ) -> Result<Self, ClientError> {
-        let mut topics: BTreeMap<&str, Vec<&PartitionRange>> = BTreeMap::new();
-        for range in ranges {
-            topics.entry(&range.topic).or_default().push(range);
-        }
-        let mut cursors = BTreeMap::new();
-        let isolation = options.isolation;
-        for (topic, ranges) in topics {
-            let shared: Arc<str> = topic.into();
-            let starts = look_up(&client, topic, &ranges, isolation, |range| {
-                match range.start {
-                    Start::Offset(_) => None,
-                    Start::Earliest => Some(OffsetSpec::Earliest),
-                    Start::Latest => Some(OffsetSpec::Latest),
-                    Start::Time(time) => Some(OffsetSpec::At(time)),
-                }
-            });
-            let starts = starts.await?;
-            let stops = look_up(&client, topic, &ranges, isolation, |range| {
-                match range.stop {
-                    Stop::Never | Stop::Offset(_) => None,
-                    Stop::HighWatermark => Some(OffsetSpec::Latest),
-                    Stop::Time(time) => Some(OffsetSpec::At(time)),
-                }
-            });
-            let stops = stops.await?;
+    ) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let mut topics: BTreeMap<&str, Vec<&PartitionRange>> = BTreeMap::new();
             for range in ranges {
-                let position = match range.start {
-                    Start::Offset(offset) => offset,
-                    _ => starts[&range.partition],
-                };
-                let stop = match range.stop {
-                    Stop::Never => None,
-                    Stop::Offset(offset) => Some(offset),
-                    _ => Some(stops[&range.partition]),
-                };
-                // What lies beyond the end was not read, and must not look as if it was.
-                if range.stop == Stop::HighWatermark
-                    && stop.is_some_and(|end| position > end)
-                    && is_past_high_watermark(&client, range, position, isolation).await?
-                {
-                    return Err(ClientError::OffsetOutOfRange {
-                        topic: topic.to_owned(),
-                        partition: range.partition,
-                        offset: position,
-                    });
-                }
-                let key = (Arc::clone(&shared), range.partition);
-                cursors.insert(key, Cursor::new(position, stop));
+                topics.entry(&range.topic).or_default().push(range);
             }
-        }
-        Ok(Self {
-            pool: Pool::new(client.options().connection.clone()),
-            retry: client.retry(),
-            client,
-            options,
-            cursors,
-            flights: Vec::new(),
-            batches: VecDeque::new(),
-            open: None,
+            let mut cursors = BTreeMap::new();
+            let isolation = options.isolation;
+            for (topic, ranges) in topics {
+                let shared: Arc<str> = topic.into();
+                let starts = look_up(&client, topic, &ranges, isolation, |range| {
+                    match range.start {
+                        Start::Offset(_) => None,
+                        Start::Earliest => Some(OffsetSpec::Earliest),
+                        Start::Latest => Some(OffsetSpec::Latest),
+                        Start::Time(time) => Some(OffsetSpec::At(time)),
+                    }
+                });
+                let starts = starts.await?;
+                let stops = look_up(&client, topic, &ranges, isolation, |range| {
+                    match range.stop {
+                        Stop::Never | Stop::Offset(_) => None,
+                        Stop::HighWatermark => Some(OffsetSpec::Latest),
+                        Stop::Time(time) => Some(OffsetSpec::At(time)),
+                    }
+                });
+                let stops = stops.await?;
+                for range in ranges {
+                    let position = match range.start {
+                        Start::Offset(offset) => offset,
+                        _ => starts[&range.partition],
+                    };
+                    let stop = match range.stop {
+                        Stop::Never => None,
+                        Stop::Offset(offset) => Some(offset),
+                        _ => Some(stops[&range.partition]),
+                    };
+                    // What lies beyond the end was not read, and must not look as if it was.
+                    if range.stop == Stop::HighWatermark
+                        && stop.is_some_and(|end| position > end)
+                        && is_past_high_watermark(&client, range, position, isolation).await?
+                    {
+                        return Err(ClientError::OffsetOutOfRange {
+                            topic: topic.to_owned(),
+                            partition: range.partition,
+                            offset: position,
+                        });
+                    }
+                    let key = (Arc::clone(&shared), range.partition);
+                    cursors.insert(key, Cursor::new(position, stop));
+                }
+            }
+            Ok(Self {
+                pool: Pool::new(client.options().connection.clone()),
+                retry: client.retry(),
+                client,
+                options,
+                cursors,
+                flights: Vec::new(),
+                batches: VecDeque::new(),
+                open: None,
+            })
         })
     }
 

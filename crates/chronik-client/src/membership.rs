@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_io::task::BoxFuture;
 use chronik_protocol::{
     ApiKey, DecodeError, Decoder, Encoder, Limits, Message, decode_assignment, generated as m,
 };
@@ -102,46 +103,59 @@ impl Membership {
     }
 
     /// The address of the group's coordinator, according to this broker.
-    pub async fn find_coordinator(&self, broker: &Connection) -> Result<String, ClientError> {
-        let request = m::FindCoordinatorRequest {
-            coordinator_keys: vec![self.group.as_str().into()],
-            ..Default::default()
-        };
-        coordinator_address(&self.group, broker.call(&request, FIND_COORDINATOR).await?)
+    pub fn find_coordinator<'a>(
+        &'a self,
+        broker: &'a Connection,
+    ) -> BoxFuture<'a, Result<String, ClientError>> {
+        Box::pin(async move {
+            let request = m::FindCoordinatorRequest {
+                coordinator_keys: vec![self.group.as_str().into()],
+                ..Default::default()
+            };
+            coordinator_address(&self.group, broker.call(&request, FIND_COORDINATOR).await?)
+        })
     }
 
     /// Connects to the group's coordinator, as any broker names it.
-    pub async fn connect(&self, client: &Client) -> Result<Connection, ClientError> {
-        client.coordinator(CoordinatorKey::Group(&self.group)).await
+    pub fn connect<'a>(
+        &'a self,
+        client: &'a Client,
+    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
+        Box::pin(async move { client.coordinator(CoordinatorKey::Group(&self.group)).await })
     }
 
     /// Joins the next generation. Returns once all members have joined.
-    pub async fn join(&mut self, coordinator: &Connection) -> Result<Generation, ClientError> {
-        let api = ApiKey::JoinGroup;
-        let joined = loop {
-            let request = self.join_request()?;
-            let joined = coordinator.call(&request, JOIN_GROUP).await?;
-            if joined.error_code != ErrorCode::MemberIdRequired.code() {
-                break joined;
-            }
+    pub fn join<'a>(
+        &'a mut self,
+        coordinator: &'a Connection,
+    ) -> BoxFuture<'a, Result<Generation, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::JoinGroup;
+            let joined = loop {
+                let request = self.join_request()?;
+                let joined = coordinator.call(&request, JOIN_GROUP).await?;
+                if joined.error_code != ErrorCode::MemberIdRequired.code() {
+                    break joined;
+                }
+                self.member_id = joined.member_id.to_string();
+            };
+            ClientError::check(api, &self.group, joined.error_code, None)?;
             self.member_id = joined.member_id.to_string();
-        };
-        ClientError::check(api, &self.group, joined.error_code, None)?;
-        self.member_id = joined.member_id.to_string();
-        let mut assignors = self.options.assignors.iter().copied();
-        let chosen = assignors.find(|own| joined.protocol_name.as_deref() == Some(own.name()));
-        let subscriptions = joined.members.iter().map(|member| {
-            let topics = subscribed_topics(&member.metadata);
-            let topics = topics.map_err(|error| malformed(coordinator, api, error))?;
-            Ok((member.member_id.to_string(), topics))
-        });
-        Ok(Generation {
-            id: joined.generation_id,
-            assignor: chosen.ok_or_else(|| ClientError::Incomplete {
-                api,
-                subject: "an assignor of this member".to_owned(),
-            })?,
-            subscriptions: subscriptions.collect::<Result<_, ClientError>>()?,
+            let mut assignors = self.options.assignors.iter().copied();
+            let chosen = assignors.find(|own| joined.protocol_name.as_deref() == Some(own.name()));
+            let subscriptions = joined.members.iter().map(|member| {
+                let topics = subscribed_topics(&member.metadata);
+                let topics = topics.map_err(|error| malformed(coordinator, api, error))?;
+                Ok((member.member_id.to_string(), topics))
+            });
+            Ok(Generation {
+                id: joined.generation_id,
+                assignor: chosen.ok_or_else(|| ClientError::Incomplete {
+                    api,
+                    subject: "an assignor of this member".to_owned(),
+                })?,
+                subscriptions: subscriptions.collect::<Result<_, ClientError>>()?,
+            })
         })
     }
 
@@ -170,167 +184,180 @@ impl Membership {
 
     /// Returns this member's partitions. `counts` has the number of partitions of each topic in
     /// [`Generation::topics_to_assign`] that exists.
-    pub async fn sync(
-        &self,
-        coordinator: &Connection,
-        generation: &Generation,
-        counts: &BTreeMap<String, usize>,
-    ) -> Result<BTreeSet<(String, PartitionId)>, ClientError> {
-        let api = ApiKey::SyncGroup;
-        let members = &generation.subscriptions;
-        let mut assignments = Vec::new();
-        for ((id, _), own) in members
-            .iter()
-            .zip(generation.assignor.assign(members, counts))
-        {
-            let topics = own.into_iter().map(|(topic, partitions)| {
-                m::consumer_protocol_assignment::TopicPartition {
-                    topic: topic.into(),
-                    partitions,
-                }
-            });
-            let assignment = m::ConsumerProtocolAssignment {
-                assigned_partitions: topics.collect(),
-                user_data: None,
+    pub fn sync<'a>(
+        &'a self,
+        coordinator: &'a Connection,
+        generation: &'a Generation,
+        counts: &'a BTreeMap<String, usize>,
+    ) -> BoxFuture<'a, Result<BTreeSet<(String, PartitionId)>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::SyncGroup;
+            let members = &generation.subscriptions;
+            let mut assignments = Vec::new();
+            for ((id, _), own) in members
+                .iter()
+                .zip(generation.assignor.assign(members, counts))
+            {
+                let topics = own.into_iter().map(|(topic, partitions)| {
+                    m::consumer_protocol_assignment::TopicPartition {
+                        topic: topic.into(),
+                        partitions,
+                    }
+                });
+                let assignment = m::ConsumerProtocolAssignment {
+                    assigned_partitions: topics.collect(),
+                    user_data: None,
+                };
+                assignments.push(m::sync_group_request::SyncGroupRequestAssignment {
+                    member_id: id.as_str().into(),
+                    assignment: encode(api, &assignment)?,
+                });
+            }
+            let request = m::SyncGroupRequest {
+                group_id: self.group.as_str().into(),
+                generation_id: generation.id,
+                member_id: self.member_id.as_str().into(),
+                protocol_type: Some(PROTOCOL_TYPE.into()),
+                protocol_name: Some(generation.assignor.name().into()),
+                assignments,
+                ..Default::default()
             };
-            assignments.push(m::sync_group_request::SyncGroupRequestAssignment {
-                member_id: id.as_str().into(),
-                assignment: encode(api, &assignment)?,
+            let synced = coordinator.call(&request, SYNC_GROUP).await?;
+            ClientError::check(api, &self.group, synced.error_code, None)?;
+            let assignment = decode_assignment(&synced.assignment, Limits::default());
+            let assignment = assignment.map_err(|error| malformed(coordinator, api, error))?;
+            let partitions = assignment.assigned_partitions.iter().flat_map(|topic| {
+                let ids = topic.partitions.iter();
+                ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
             });
-        }
-        let request = m::SyncGroupRequest {
-            group_id: self.group.as_str().into(),
-            generation_id: generation.id,
-            member_id: self.member_id.as_str().into(),
-            protocol_type: Some(PROTOCOL_TYPE.into()),
-            protocol_name: Some(generation.assignor.name().into()),
-            assignments,
-            ..Default::default()
-        };
-        let synced = coordinator.call(&request, SYNC_GROUP).await?;
-        ClientError::check(api, &self.group, synced.error_code, None)?;
-        let assignment = decode_assignment(&synced.assignment, Limits::default());
-        let assignment = assignment.map_err(|error| malformed(coordinator, api, error))?;
-        let partitions = assignment.assigned_partitions.iter().flat_map(|topic| {
-            let ids = topic.partitions.iter();
-            ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
-        });
-        Ok(partitions.collect())
+            Ok(partitions.collect())
+        })
     }
 
     /// The committed offsets of these partitions; those without one are left out. Fails with
     /// UNSTABLE_OFFSET_COMMIT while a transaction has a pending offset.
-    pub async fn fetch_offsets(
-        &self,
-        coordinator: &Connection,
-        partitions: &BTreeSet<(String, PartitionId)>,
-    ) -> Result<GroupOffsets, ClientError> {
-        let api = ApiKey::OffsetFetch;
-        let mut offsets = GroupOffsets::new();
-        if partitions.is_empty() {
-            return Ok(offsets);
-        }
-        let topics = by_topic(partitions.iter().map(|(topic, id)| (topic, id.get())));
-        let topics = topics.map(|(name, partition_indexes)| {
-            m::offset_fetch_request::OffsetFetchRequestTopics {
-                name: name.into(),
-                partition_indexes,
-                ..Default::default()
+    pub fn fetch_offsets<'a>(
+        &'a self,
+        coordinator: &'a Connection,
+        partitions: &'a BTreeSet<(String, PartitionId)>,
+    ) -> BoxFuture<'a, Result<GroupOffsets, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::OffsetFetch;
+            let mut offsets = GroupOffsets::new();
+            if partitions.is_empty() {
+                return Ok(offsets);
             }
-        });
-        let request = m::OffsetFetchRequest {
-            groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {
-                group_id: self.group.as_str().into(),
-                topics: Some(topics.collect()),
+            let topics = by_topic(partitions.iter().map(|(topic, id)| (topic, id.get())));
+            let topics = topics.map(|(name, partition_indexes)| {
+                m::offset_fetch_request::OffsetFetchRequestTopics {
+                    name: name.into(),
+                    partition_indexes,
+                    ..Default::default()
+                }
+            });
+            let request = m::OffsetFetchRequest {
+                groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {
+                    group_id: self.group.as_str().into(),
+                    topics: Some(topics.collect()),
+                    ..Default::default()
+                }],
+                require_stable: true,
                 ..Default::default()
-            }],
-            require_stable: true,
-            ..Default::default()
-        };
-        let response = coordinator.call(&request, OFFSET_FETCH).await?;
-        let group = first(api, &self.group, response.groups)?;
-        ClientError::check(api, &self.group, group.error_code, None)?;
-        for topic in group.topics {
-            for fetched in topic.partitions {
-                let id = PartitionId::new(fetched.partition_index);
-                let subject = format!("{}-{id}", topic.name);
-                ClientError::check(api, &subject, fetched.error_code, None)?;
-                if fetched.committed_offset >= 0 {
-                    let offset = Offset::new(fetched.committed_offset);
-                    offsets.insert((topic.name.to_string(), id), offset);
+            };
+            let response = coordinator.call(&request, OFFSET_FETCH).await?;
+            let group = first(api, &self.group, response.groups)?;
+            ClientError::check(api, &self.group, group.error_code, None)?;
+            for topic in group.topics {
+                for fetched in topic.partitions {
+                    let id = PartitionId::new(fetched.partition_index);
+                    let subject = format!("{}-{id}", topic.name);
+                    ClientError::check(api, &subject, fetched.error_code, None)?;
+                    if fetched.committed_offset >= 0 {
+                        let offset = Offset::new(fetched.committed_offset);
+                        offsets.insert((topic.name.to_string(), id), offset);
+                    }
                 }
             }
-        }
-        Ok(offsets)
+            Ok(offsets)
+        })
     }
 
     /// Commits the offsets of the next records to read.
-    pub async fn commit(
-        &self,
-        coordinator: &Connection,
+    pub fn commit<'a>(
+        &'a self,
+        coordinator: &'a Connection,
         generation: i32,
-        offsets: &GroupOffsets,
-    ) -> Result<(), ClientError> {
-        let partitions = offsets.iter().map(|((topic, id), offset)| {
-            let partition = m::offset_commit_request::OffsetCommitRequestPartition {
-                partition_index: id.get(),
-                committed_offset: offset.get(),
-                committed_leader_epoch: -1,
-                committed_metadata: Some("".into()),
-            };
-            (topic, partition)
-        });
-        let topics = by_topic(partitions).map(|(name, partitions)| {
-            m::offset_commit_request::OffsetCommitRequestTopic {
-                name: name.into(),
-                partitions,
+        offsets: &'a GroupOffsets,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let partitions = offsets.iter().map(|((topic, id), offset)| {
+                let partition = m::offset_commit_request::OffsetCommitRequestPartition {
+                    partition_index: id.get(),
+                    committed_offset: offset.get(),
+                    committed_leader_epoch: -1,
+                    committed_metadata: Some("".into()),
+                };
+                (topic, partition)
+            });
+            let topics = by_topic(partitions).map(|(name, partitions)| {
+                m::offset_commit_request::OffsetCommitRequestTopic {
+                    name: name.into(),
+                    partitions,
+                    ..Default::default()
+                }
+            });
+            let request = m::OffsetCommitRequest {
+                group_id: self.group.as_str().into(),
+                generation_id_or_member_epoch: generation,
+                member_id: self.member_id.as_str().into(),
+                topics: topics.collect(),
                 ..Default::default()
+            };
+            for topic in coordinator.call(&request, OFFSET_COMMIT).await?.topics {
+                for committed in topic.partitions {
+                    let subject = format!("{}-{}", topic.name, committed.partition_index);
+                    ClientError::check(ApiKey::OffsetCommit, &subject, committed.error_code, None)?;
+                }
             }
-        });
-        let request = m::OffsetCommitRequest {
-            group_id: self.group.as_str().into(),
-            generation_id_or_member_epoch: generation,
-            member_id: self.member_id.as_str().into(),
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        for topic in coordinator.call(&request, OFFSET_COMMIT).await?.topics {
-            for committed in topic.partitions {
-                let subject = format!("{}-{}", topic.name, committed.partition_index);
-                ClientError::check(ApiKey::OffsetCommit, &subject, committed.error_code, None)?;
-            }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Keeps the session alive. Fails with REBALANCE_IN_PROGRESS when the member must join again.
-    pub async fn heartbeat(
-        &self,
-        coordinator: &Connection,
+    pub fn heartbeat<'a>(
+        &'a self,
+        coordinator: &'a Connection,
         generation: i32,
-    ) -> Result<(), ClientError> {
-        let request = m::HeartbeatRequest {
-            group_id: self.group.as_str().into(),
-            generation_id: generation,
-            member_id: self.member_id.as_str().into(),
-            ..Default::default()
-        };
-        let code = coordinator.call(&request, HEARTBEAT).await?.error_code;
-        ClientError::check(ApiKey::Heartbeat, &self.group, code, None)
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = m::HeartbeatRequest {
+                group_id: self.group.as_str().into(),
+                generation_id: generation,
+                member_id: self.member_id.as_str().into(),
+                ..Default::default()
+            };
+            let code = coordinator.call(&request, HEARTBEAT).await?.error_code;
+            ClientError::check(ApiKey::Heartbeat, &self.group, code, None)
+        })
     }
 
     /// Leaves the group, so that the others need not wait for the session to expire.
-    pub async fn leave(&self, coordinator: &Connection) -> Result<(), ClientError> {
-        let request = m::LeaveGroupRequest {
-            group_id: self.group.as_str().into(),
-            members: vec![m::leave_group_request::MemberIdentity {
-                member_id: self.member_id.as_str().into(),
+    pub fn leave<'a>(
+        &'a self,
+        coordinator: &'a Connection,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = m::LeaveGroupRequest {
+                group_id: self.group.as_str().into(),
+                members: vec![m::leave_group_request::MemberIdentity {
+                    member_id: self.member_id.as_str().into(),
+                    ..Default::default()
+                }],
                 ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let code = coordinator.call(&request, LEAVE_GROUP).await?.error_code;
-        ClientError::check(ApiKey::LeaveGroup, &self.group, code, None)
+            };
+            let code = coordinator.call(&request, LEAVE_GROUP).await?.error_code;
+            ClientError::check(ApiKey::LeaveGroup, &self.group, code, None)
+        })
     }
 }
 

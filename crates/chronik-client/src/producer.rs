@@ -23,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_io::task;
+use chronik_io::task::BoxFuture;
 use chronik_protocol::{Codec, RecordHeader};
 use chronik_types::{Offset, PartitionId, Timestamp, TransactionVersion};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -237,13 +238,18 @@ struct Known {
 
 impl Producer {
     /// Starts a producer; an idempotent one asks for its id now.
-    pub async fn new(client: Client, options: ProducerOptions) -> Result<Self, ClientError> {
-        options.validate()?;
-        let identity = match options.idempotent {
-            true => Some(client.init_producer_id().await?),
-            false => None,
-        };
-        Ok(Self::with_identity(client, options, identity, None))
+    pub fn new(
+        client: Client,
+        options: ProducerOptions,
+    ) -> BoxFuture<'static, Result<Self, ClientError>> {
+        Box::pin(async move {
+            options.validate()?;
+            let identity = match options.idempotent {
+                true => Some(client.init_producer_id().await?),
+                false => None,
+            };
+            Ok(Self::with_identity(client, options, identity, None))
+        })
     }
 
     pub(crate) fn with_identity(

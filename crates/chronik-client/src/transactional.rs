@@ -16,6 +16,7 @@ mod session;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_types::{ErrorCode, PartitionId, TransactionResult, TransactionVersion};
 
 use crate::producer::Transactional;
@@ -100,13 +101,15 @@ enum State {
 
 impl TransactionalProducer {
     /// Fences earlier producers with this transactional id, and waits until their transaction has ended.
-    pub async fn init(
+    pub fn init(
         client: Client,
         transactional_id: &str,
         options: TransactionOptions,
-    ) -> Result<Self, TransactionError> {
-        let started = Self::start(client, transactional_id, options).await;
-        started.map_err(|cause| Failed.because(cause))
+    ) -> BoxFuture<'_, Result<Self, TransactionError>> {
+        Box::pin(async move {
+            let started = Self::start(client, transactional_id, options).await;
+            started.map_err(|cause| Failed.because(cause))
+        })
     }
 
     async fn start(
@@ -159,22 +162,24 @@ impl TransactionalProducer {
 
     /// Adds partitions to the transaction with one request, where [`Self::send`] would use one for
     /// each. The second protocol needs no request.
-    pub async fn add_partitions(
-        &mut self,
-        partitions: &[(String, PartitionId)],
-    ) -> Result<(), TransactionError> {
-        let new = partitions
-            .iter()
-            .filter(|key| !self.partitions.contains(key));
-        let mut new: BTreeSet<_> = new.cloned().collect();
-        if new.is_empty() || self.protocol() == TransactionVersion::V2 {
-            return Ok(());
-        }
-        self.open().await?;
-        let added = self.session.add_partitions(self.identity(), &new).await;
-        added.map_err(|cause| self.fail(cause))?;
-        self.partitions.append(&mut new);
-        Ok(())
+    pub fn add_partitions<'a>(
+        &'a mut self,
+        partitions: &'a [(String, PartitionId)],
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            let new = partitions
+                .iter()
+                .filter(|key| !self.partitions.contains(key));
+            let mut new: BTreeSet<_> = new.cloned().collect();
+            if new.is_empty() || self.protocol() == TransactionVersion::V2 {
+                return Ok(());
+            }
+            self.open().await?;
+            let added = self.session.add_partitions(self.identity(), &new).await;
+            added.map_err(|cause| self.fail(cause))?;
+            self.partitions.append(&mut new);
+            Ok(())
+        })
     }
 
     /// Queues a record. If its [`Delivery`] fails, so does the commit; the delivery may be dropped.
@@ -192,23 +197,25 @@ impl TransactionalProducer {
     }
 
     /// Commits a group's offsets if, and only if, the transaction commits.
-    pub async fn send_offsets(
-        &mut self,
-        group: &GroupMetadata,
-        offsets: &GroupOffsets,
-    ) -> Result<(), TransactionError> {
-        if offsets.is_empty() {
-            return Ok(());
-        }
-        self.open().await?;
-        let identity = self.identity();
-        if self.protocol() == TransactionVersion::V1 && !self.groups.contains(&group.group) {
-            let added = self.session.add_offsets(identity, &group.group).await;
-            added.map_err(|cause| self.fail(cause))?;
-            self.groups.insert(group.group.clone());
-        }
-        let committed = self.session.commit_offsets(identity, group, offsets).await;
-        committed.map_err(|cause| self.fail(cause))
+    pub fn send_offsets<'a>(
+        &'a mut self,
+        group: &'a GroupMetadata,
+        offsets: &'a GroupOffsets,
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            if offsets.is_empty() {
+                return Ok(());
+            }
+            self.open().await?;
+            let identity = self.identity();
+            if self.protocol() == TransactionVersion::V1 && !self.groups.contains(&group.group) {
+                let added = self.session.add_offsets(identity, &group.group).await;
+                added.map_err(|cause| self.fail(cause))?;
+                self.groups.insert(group.group.clone());
+            }
+            let committed = self.session.commit_offsets(identity, group, offsets).await;
+            committed.map_err(|cause| self.fail(cause))
+        })
     }
 
     /// Waits until every record so far has its result.
@@ -217,27 +224,31 @@ impl TransactionalProducer {
     }
 
     /// Flushes and commits. Without an open transaction it does nothing.
-    pub async fn commit(&mut self) -> Result<(), TransactionError> {
-        self.flush().await;
-        match &self.state {
-            State::Ready => return Ok(()),
-            State::Ending(TransactionResult::Commit) => {}
-            _ => self.open().await?,
-        }
-        self.end(TransactionResult::Commit).await
+    pub fn commit(&mut self) -> BoxFuture<'_, Result<(), TransactionError>> {
+        Box::pin(async move {
+            self.flush().await;
+            match &self.state {
+                State::Ready => return Ok(()),
+                State::Ending(TransactionResult::Commit) => {}
+                _ => self.open().await?,
+            }
+            self.end(TransactionResult::Commit).await
+        })
     }
 
     /// Flushes and aborts. Without an open transaction it does nothing.
-    pub async fn abort(&mut self) -> Result<(), TransactionError> {
-        self.flush().await;
-        match &self.state {
-            State::Ready => Ok(()),
-            State::Fenced(cause) => Err(Fenced.because(cause.clone())),
-            State::Ending(TransactionResult::Commit) => Err(unfinished()),
-            State::Open | State::Abortable(_) | State::Ending(TransactionResult::Abort) => {
-                self.end(TransactionResult::Abort).await
+    pub fn abort(&mut self) -> BoxFuture<'_, Result<(), TransactionError>> {
+        Box::pin(async move {
+            self.flush().await;
+            match &self.state {
+                State::Ready => Ok(()),
+                State::Fenced(cause) => Err(Fenced.because(cause.clone())),
+                State::Ending(TransactionResult::Commit) => Err(unfinished()),
+                State::Open | State::Abortable(_) | State::Ending(TransactionResult::Abort) => {
+                    self.end(TransactionResult::Abort).await
+                }
             }
-        }
+        })
     }
 
     /// Starts a transaction, or checks that the open one can still commit.

@@ -19,6 +19,9 @@ use crate::panic;
 /// everything that it awaits, in each crate that polls it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// A [`BoxFuture`] that stays on its thread.
+pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 type Task = BoxFuture<'static, ()>;
 type Panic = Box<dyn Any + Send>;
 
@@ -77,14 +80,23 @@ fn spawn_boxed(task: Task) -> JoinHandle<()> {
     tokio::spawn(task)
 }
 
+/// `tokio::spawn`, with tokio's task code compiled once for each `T` and not for each future.
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(Box::pin(task) as BoxFuture<'static, T>)
+}
+
 /// Spawns a task whose panic ends only that task, unless it holds a lock; `on_panic` counts it.
 pub fn spawn_isolated(
     task: impl Future<Output = ()> + Send + 'static,
     on_panic: impl FnOnce() + Send + 'static,
 ) -> JoinHandle<()> {
-    let task = isolated(task);
+    spawn_isolated_boxed(Box::pin(task), Box::new(on_panic))
+}
+
+fn spawn_isolated_boxed(mut task: Task, on_panic: Box<dyn FnOnce() + Send>) -> JoinHandle<()> {
+    let task = poll_fn(move |cx| panic::with_isolation(true, || task.as_mut().poll(cx)));
     spawn_boxed(Box::pin(async move {
-        if task.await.is_none() {
+        if catch_panic(task).await.is_err() {
             on_panic();
         }
     }))
@@ -102,10 +114,8 @@ pub fn isolated<T>(work: impl Future<Output = T>) -> impl Future<Output = Option
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(not(feature = "sim"))]
     {
-        let is_isolated = panic::is_isolated();
-        let work = move || panic::with_isolation(is_isolated, work);
-        match tokio::task::spawn_blocking(work).await {
-            Ok(value) => value,
+        match spawn_blocking_boxed(Box::new(move || Box::new(work()) as AnyValue)).await {
+            Ok(value) => *value.downcast().expect("the work returns a T"),
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 // The runtime is shutting down and will not poll this again.
@@ -117,6 +127,16 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     {
         work()
     }
+}
+
+#[cfg(not(feature = "sim"))]
+type AnyValue = Box<dyn Any + Send>;
+
+/// Not generic, like [`spawn_boxed`].
+#[cfg(not(feature = "sim"))]
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
+    let is_isolated = panic::is_isolated();
+    tokio::task::spawn_blocking(move || panic::with_isolation(is_isolated, work))
 }
 
 /// Runs `work` in a task of its own, so that it goes on while the caller is not polled. Its panic

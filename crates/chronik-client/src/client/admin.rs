@@ -1,5 +1,6 @@
 //! Topics, elections and producer ids: calls that any node answers or forwards.
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::generated::delete_topics_request::DeleteTopicState;
@@ -84,55 +85,62 @@ impl Client {
     }
 
     /// Creates a topic.
-    pub async fn create_topic(&self, topic: &NewTopic) -> Result<CreatedTopic, ClientError> {
-        let config = |(name, value): &(String, String)| CreatableTopicConfig {
-            name: name.into(),
-            value: Some(value.into()),
-        };
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: Str::from(&topic.name),
-                num_partitions: topic.partitions.unwrap_or(-1),
-                replication_factor: topic.replication_factor.unwrap_or(-1),
-                assignments: Vec::new(),
-                configs: topic.configs.iter().map(config).collect(),
-            }],
-            timeout_ms: self.server_timeout_ms(),
-            validate_only: false,
-        };
-        let created = self.try_any(&request, |response| {
-            let result = first(ApiKey::CreateTopics, &topic.name, response.topics)?;
-            let message = result.error_message.as_deref();
-            ClientError::check(
-                ApiKey::CreateTopics,
-                &topic.name,
-                result.error_code,
-                message,
-            )?;
-            Ok(CreatedTopic {
-                id: (!result.topic_id.is_zero()).then(|| TopicId::new(result.topic_id)),
-                partitions: (result.num_partitions >= 0).then_some(result.num_partitions),
-                replication_factor: (result.replication_factor >= 0)
-                    .then_some(result.replication_factor),
-            })
-        });
-        let created = created.await;
-        self.forget(&topic.name);
-        created
+    pub fn create_topic<'a>(
+        &'a self,
+        topic: &'a NewTopic,
+    ) -> BoxFuture<'a, Result<CreatedTopic, ClientError>> {
+        Box::pin(async move {
+            let config = |(name, value): &(String, String)| CreatableTopicConfig {
+                name: name.into(),
+                value: Some(value.into()),
+            };
+            let request = CreateTopicsRequest {
+                topics: vec![CreatableTopic {
+                    name: Str::from(&topic.name),
+                    num_partitions: topic.partitions.unwrap_or(-1),
+                    replication_factor: topic.replication_factor.unwrap_or(-1),
+                    assignments: Vec::new(),
+                    configs: topic.configs.iter().map(config).collect(),
+                }],
+                timeout_ms: self.server_timeout_ms(),
+                validate_only: false,
+            };
+            let created = self.try_any(&request, |response| {
+                let result = first(ApiKey::CreateTopics, &topic.name, response.topics)?;
+                let message = result.error_message.as_deref();
+                ClientError::check(
+                    ApiKey::CreateTopics,
+                    &topic.name,
+                    result.error_code,
+                    message,
+                )?;
+                Ok(CreatedTopic {
+                    id: (!result.topic_id.is_zero()).then(|| TopicId::new(result.topic_id)),
+                    partitions: (result.num_partitions >= 0).then_some(result.num_partitions),
+                    replication_factor: (result.replication_factor >= 0)
+                        .then_some(result.replication_factor),
+                })
+            });
+            let created = created.await;
+            self.forget(&topic.name);
+            created
+        })
     }
 
     /// Deletes a topic by its name.
-    pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
-        let mut retry = self.retry();
-        let done = loop {
-            match self.delete_once(name).await {
-                // Deleting does not wait for a topic to appear.
-                Err(error) if !is_unknown(&error) => retry.again(error).await?,
-                done => break done,
-            }
-        };
-        self.forget(name);
-        done
+    pub fn delete_topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            let done = loop {
+                match self.delete_once(name).await {
+                    // Deleting does not wait for a topic to appear.
+                    Err(error) if !is_unknown(&error) => retry.again(error).await?,
+                    done => break done,
+                }
+            };
+            self.forget(name);
+            done
+        })
     }
 
     async fn delete_once(&self, name: &str) -> Result<(), ClientError> {
@@ -159,77 +167,87 @@ impl Client {
     }
 
     /// Gives a topic more partitions: `count` in total.
-    pub async fn create_partitions(&self, topic: &str, count: i32) -> Result<(), ClientError> {
-        let request = CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic {
-                name: topic.into(),
-                count,
-                assignments: None,
-            }],
-            timeout_ms: self.server_timeout_ms(),
-            validate_only: false,
-        };
-        let done = self.try_any(&request, |response| {
-            let result = first(ApiKey::CreatePartitions, topic, response.results)?;
-            let message = result.error_message.as_deref();
-            ClientError::check(ApiKey::CreatePartitions, topic, result.error_code, message)
-        });
-        let done = done.await;
-        self.forget(topic);
-        done
+    pub fn create_partitions<'a>(
+        &'a self,
+        topic: &'a str,
+        count: i32,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = CreatePartitionsRequest {
+                topics: vec![CreatePartitionsTopic {
+                    name: topic.into(),
+                    count,
+                    assignments: None,
+                }],
+                timeout_ms: self.server_timeout_ms(),
+                validate_only: false,
+            };
+            let done = self.try_any(&request, |response| {
+                let result = first(ApiKey::CreatePartitions, topic, response.results)?;
+                let message = result.error_message.as_deref();
+                ClientError::check(ApiKey::CreatePartitions, topic, result.error_code, message)
+            });
+            let done = done.await;
+            self.forget(topic);
+            done
+        })
     }
 
     /// Has partitions led by their preferred replica, or, `unclean`, by any replica where nobody
     /// leads, which may lose records. Without a list: all that need it. What became of each.
-    pub async fn elect_leaders(
-        &self,
+    pub fn elect_leaders<'a>(
+        &'a self,
         unclean: bool,
-        partitions: Option<&[(String, Vec<PartitionId>)]>,
-    ) -> Result<Vec<Election>, ClientError> {
-        let api = ApiKey::ElectLeaders;
-        let asked = |(topic, partitions): &(String, Vec<PartitionId>)| TopicPartitions {
-            topic: topic.into(),
-            partitions: partitions.iter().map(|id| id.get()).collect(),
-        };
-        let request = ElectLeadersRequest {
-            election_type: i8::from(unclean),
-            topic_partitions: partitions.map(|topics| topics.iter().map(asked).collect()),
-            timeout_ms: self.server_timeout_ms(),
-        };
-        self.try_any(&request, |response| {
-            ClientError::check(api, "", response.error_code, None)?;
-            let mut elections = Vec::new();
-            for topic in response.replica_election_results {
-                for result in topic.partition_result {
-                    let subject = format!("{}-{}", topic.topic, result.partition_id);
-                    let message = result.error_message.as_deref();
-                    elections.push(Election {
-                        topic: topic.topic.to_string(),
-                        partition: PartitionId::new(result.partition_id),
-                        result: ClientError::check(api, &subject, result.error_code, message),
-                    });
+        partitions: Option<&'a [(String, Vec<PartitionId>)]>,
+    ) -> BoxFuture<'a, Result<Vec<Election>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::ElectLeaders;
+            let asked = |(topic, partitions): &(String, Vec<PartitionId>)| TopicPartitions {
+                topic: topic.into(),
+                partitions: partitions.iter().map(|id| id.get()).collect(),
+            };
+            let request = ElectLeadersRequest {
+                election_type: i8::from(unclean),
+                topic_partitions: partitions.map(|topics| topics.iter().map(asked).collect()),
+                timeout_ms: self.server_timeout_ms(),
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(api, "", response.error_code, None)?;
+                let mut elections = Vec::new();
+                for topic in response.replica_election_results {
+                    for result in topic.partition_result {
+                        let subject = format!("{}-{}", topic.topic, result.partition_id);
+                        let message = result.error_message.as_deref();
+                        elections.push(Election {
+                            topic: topic.topic.to_string(),
+                            partition: PartitionId::new(result.partition_id),
+                            result: ClientError::check(api, &subject, result.error_code, message),
+                        });
+                    }
                 }
-            }
-            Ok(elections)
+                Ok(elections)
+            })
+            .await
         })
-        .await
     }
 
     /// Gets a producer id for idempotent writing.
-    pub async fn init_producer_id(&self) -> Result<ProducerIdentity, ClientError> {
-        let request = InitProducerIdRequest {
-            transactional_id: None,
-            transaction_timeout_ms: i32::MAX,
-            ..InitProducerIdRequest::default()
-        };
-        self.try_any(&request, |response| {
-            ClientError::check(ApiKey::InitProducerId, "", response.error_code, None)?;
-            Ok(ProducerIdentity {
-                id: ProducerId::new(response.producer_id),
-                epoch: ProducerEpoch::new(response.producer_epoch),
+    pub fn init_producer_id(&self) -> BoxFuture<'_, Result<ProducerIdentity, ClientError>> {
+        Box::pin(async move {
+            let request = InitProducerIdRequest {
+                transactional_id: None,
+                transaction_timeout_ms: i32::MAX,
+                ..InitProducerIdRequest::default()
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(ApiKey::InitProducerId, "", response.error_code, None)?;
+                Ok(ProducerIdentity {
+                    id: ProducerId::new(response.producer_id),
+                    epoch: ProducerEpoch::new(response.producer_epoch),
+                })
             })
+            .await
         })
-        .await
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::generated::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -135,104 +136,112 @@ impl ConfigSource {
 
 impl Client {
     /// All settings of a topic, in the server's order.
-    pub async fn describe_topic_configs(
-        &self,
-        topic: &str,
-    ) -> Result<Vec<ConfigEntry>, ClientError> {
-        self.describe_configs(&ConfigTarget::Topic(topic.to_owned()))
-            .await
+    pub fn describe_topic_configs<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, ClientError>> {
+        Box::pin(async move {
+            self.describe_configs(&ConfigTarget::Topic(topic.to_owned()))
+                .await
+        })
     }
 
     /// Changes settings of a topic, all or none.
-    pub async fn alter_topic_configs(
-        &self,
-        topic: &str,
-        changes: &[ConfigChange],
-    ) -> Result<(), ClientError> {
-        self.alter_configs(&ConfigTarget::Topic(topic.to_owned()), changes)
-            .await
+    pub fn alter_topic_configs<'a>(
+        &'a self,
+        topic: &'a str,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            self.alter_configs(&ConfigTarget::Topic(topic.to_owned()), changes)
+                .await
+        })
     }
 
     /// All settings of a target, in the server's order.
-    pub async fn describe_configs(
-        &self,
-        target: &ConfigTarget,
-    ) -> Result<Vec<ConfigEntry>, ClientError> {
-        let name = target.name();
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type: target.kind(),
-                resource_name: name.as_str().into(),
-                configuration_keys: None,
-            }],
-            ..DescribeConfigsRequest::default()
-        };
-        self.ask_target(target, &request, |response| {
-            let result = first(ApiKey::DescribeConfigs, &name, response.results)?;
-            let message = result.error_message.as_deref();
-            ClientError::check(ApiKey::DescribeConfigs, &name, result.error_code, message)?;
-            let entries = result.configs.into_iter().map(|config| ConfigEntry {
-                name: config.name.to_string(),
-                value: config.value.map(|value| value.to_string()),
-                source: ConfigSource::new(config.config_source),
-                read_only: config.read_only,
-                sensitive: config.is_sensitive,
-            });
-            Ok(entries.collect())
+    pub fn describe_configs<'a>(
+        &'a self,
+        target: &'a ConfigTarget,
+    ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, ClientError>> {
+        Box::pin(async move {
+            let name = target.name();
+            let request = DescribeConfigsRequest {
+                resources: vec![DescribeConfigsResource {
+                    resource_type: target.kind(),
+                    resource_name: name.as_str().into(),
+                    configuration_keys: None,
+                }],
+                ..DescribeConfigsRequest::default()
+            };
+            self.ask_target(target, &request, |response| {
+                let result = first(ApiKey::DescribeConfigs, &name, response.results)?;
+                let message = result.error_message.as_deref();
+                ClientError::check(ApiKey::DescribeConfigs, &name, result.error_code, message)?;
+                let entries = result.configs.into_iter().map(|config| ConfigEntry {
+                    name: config.name.to_string(),
+                    value: config.value.map(|value| value.to_string()),
+                    source: ConfigSource::new(config.config_source),
+                    read_only: config.read_only,
+                    sensitive: config.is_sensitive,
+                });
+                Ok(entries.collect())
+            })
+            .await
         })
-        .await
     }
 
     /// Changes settings of a target, all or none.
-    pub async fn alter_configs(
-        &self,
-        target: &ConfigTarget,
-        changes: &[ConfigChange],
-    ) -> Result<(), ClientError> {
-        let change = |change: &ConfigChange| match change {
-            ConfigChange::Set(name, value) => AlterableConfig {
-                name: name.into(),
-                config_operation: SET,
-                value: Some(value.into()),
-            },
-            ConfigChange::Delete(name) => AlterableConfig {
-                name: name.into(),
-                config_operation: DELETE,
-                value: None,
-            },
-        };
-        let name = target.name();
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: target.kind(),
-                resource_name: name.as_str().into(),
-                configs: changes.iter().map(change).collect(),
-            }],
-            validate_only: false,
-        };
-        let check = |response: IncrementalAlterConfigsResponse| {
-            let api = ApiKey::IncrementalAlterConfigs;
-            let result = first(api, &name, response.responses)?;
-            let message = result.error_message.as_deref();
-            ClientError::check(api, &name, result.error_code, message)
-        };
-        let is_address = |change: &ConfigChange| {
-            let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
-            name == "advertised.listeners"
-        };
-        // The address that is being corrected may be unreachable, so the bootstrap servers come first.
-        if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {
-            for addr in &self.0.bootstrap {
-                let sent = async { self.connection(addr).await?.ask(&request).await };
-                match sent.await.and_then(check) {
-                    // Another broker refuses the request with this code.
-                    Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
-                    Err(error) if error.is_retriable() => {}
-                    done => return done,
+    pub fn alter_configs<'a>(
+        &'a self,
+        target: &'a ConfigTarget,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let change = |change: &ConfigChange| match change {
+                ConfigChange::Set(name, value) => AlterableConfig {
+                    name: name.into(),
+                    config_operation: SET,
+                    value: Some(value.into()),
+                },
+                ConfigChange::Delete(name) => AlterableConfig {
+                    name: name.into(),
+                    config_operation: DELETE,
+                    value: None,
+                },
+            };
+            let name = target.name();
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![AlterConfigsResource {
+                    resource_type: target.kind(),
+                    resource_name: name.as_str().into(),
+                    configs: changes.iter().map(change).collect(),
+                }],
+                validate_only: false,
+            };
+            let check = |response: IncrementalAlterConfigsResponse| {
+                let api = ApiKey::IncrementalAlterConfigs;
+                let result = first(api, &name, response.responses)?;
+                let message = result.error_message.as_deref();
+                ClientError::check(api, &name, result.error_code, message)
+            };
+            let is_address = |change: &ConfigChange| {
+                let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
+                name == "advertised.listeners"
+            };
+            // The address that is being corrected may be unreachable, so the bootstrap servers come first.
+            if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {
+                for addr in &self.0.bootstrap {
+                    let sent = async { self.connection(addr).await?.ask(&request).await };
+                    match sent.await.and_then(check) {
+                        // Another broker refuses the request with this code.
+                        Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
+                        Err(error) if error.is_retriable() => {}
+                        done => return done,
+                    }
                 }
             }
-        }
-        self.ask_target(target, &request, check).await
+            self.ask_target(target, &request, check).await
+        })
     }
 
     /// A node's own settings are asked of that node, all else of any.

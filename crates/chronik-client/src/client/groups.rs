@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Limits, Str, decode_assignment};
 use chronik_types::{Offset, PartitionId, Timestamp};
@@ -82,14 +83,16 @@ pub type GroupOffsets = BTreeMap<(String, PartitionId), Offset>;
 
 impl Client {
     /// All groups, from every node.
-    pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.list_groups_once().await {
-                Err(error) => retry.again(error).await?,
-                done => return done,
+    pub fn list_groups(&self) -> BoxFuture<'_, Result<Vec<ListedGroup>, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            loop {
+                match self.list_groups_once().await {
+                    Err(error) => retry.again(error).await?,
+                    done => return done,
+                }
             }
-        }
+        })
     }
 
     async fn list_groups_once(&self) -> Result<Vec<ListedGroup>, ClientError> {
@@ -111,58 +114,69 @@ impl Client {
     }
 
     /// One group and its members; a group that does not exist is `Dead`.
-    pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
-        let request = m::DescribeGroupsRequest {
-            groups: vec![group.into()],
-            include_events: true,
-            ..Default::default()
-        };
-        let max = 5;
-        let (coordinator, described) = self
-            .coordinated(Group(group), &request, max, |response| {
-                let described = first(ApiKey::DescribeGroups, group, response.groups)?;
-                let code = described.error_code;
-                ClientError::check(ApiKey::DescribeGroups, group, code, None)?;
-                Ok(described)
+    pub fn describe_group<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<DescribedGroup, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeGroupsRequest {
+                groups: vec![group.into()],
+                include_events: true,
+                ..Default::default()
+            };
+            let max = 5;
+            let (coordinator, described) = self
+                .coordinated(Group(group), &request, max, |response| {
+                    let described = first(ApiKey::DescribeGroups, group, response.groups)?;
+                    let code = described.error_code;
+                    ClientError::check(ApiKey::DescribeGroups, group, code, None)?;
+                    Ok(described)
+                })
+                .await?;
+            let is_consumers = described.protocol_type.as_str() == "consumer";
+            let members = described.members.into_iter().map(|member| GroupMember {
+                id: member.member_id.to_string(),
+                instance: member.group_instance_id.map(|id| id.to_string()),
+                client_id: member.client_id.to_string(),
+                host: member.client_host.to_string(),
+                assigned: if is_consumers {
+                    assigned(&member.member_assignment)
+                } else {
+                    BTreeMap::new()
+                },
+            });
+            let event = |event: m::describe_groups_response::DescribedGroupEvent| GroupEvent {
+                at: Timestamp::from_millis(event.at_ms),
+                generation: event.generation,
+                what: event.what.to_string(),
+            };
+            let events = described.events;
+            Ok(DescribedGroup {
+                group: group.to_owned(),
+                state: described.group_state.to_string(),
+                protocol_type: described.protocol_type.to_string(),
+                protocol: described.protocol_data.to_string(),
+                coordinator,
+                members: members.collect(),
+                events: events.map(|events| events.into_iter().map(event).collect()),
             })
-            .await?;
-        let is_consumers = described.protocol_type.as_str() == "consumer";
-        let members = described.members.into_iter().map(|member| GroupMember {
-            id: member.member_id.to_string(),
-            instance: member.group_instance_id.map(|id| id.to_string()),
-            client_id: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            assigned: if is_consumers {
-                assigned(&member.member_assignment)
-            } else {
-                BTreeMap::new()
-            },
-        });
-        let event = |event: m::describe_groups_response::DescribedGroupEvent| GroupEvent {
-            at: Timestamp::from_millis(event.at_ms),
-            generation: event.generation,
-            what: event.what.to_string(),
-        };
-        let events = described.events;
-        Ok(DescribedGroup {
-            group: group.to_owned(),
-            state: described.group_state.to_string(),
-            protocol_type: described.protocol_type.to_string(),
-            protocol: described.protocol_data.to_string(),
-            coordinator,
-            members: members.collect(),
-            events: events.map(|events| events.into_iter().map(event).collect()),
         })
     }
 
     /// What a group has committed.
-    pub async fn group_offsets(&self, group: &str) -> Result<GroupOffsets, ClientError> {
-        self.fetch_offsets(group, false).await
+    pub fn group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<GroupOffsets, ClientError>> {
+        Box::pin(async move { self.fetch_offsets(group, false).await })
     }
 
     /// What a group has committed, once no open transaction holds offsets of it (`require_stable`).
-    pub async fn stable_group_offsets(&self, group: &str) -> Result<GroupOffsets, ClientError> {
-        self.fetch_offsets(group, true).await
+    pub fn stable_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<GroupOffsets, ClientError>> {
+        Box::pin(async move { self.fetch_offsets(group, true).await })
     }
 
     async fn fetch_offsets(
@@ -202,59 +216,63 @@ impl Client {
     }
 
     /// Sets committed offsets of a group that has no members.
-    pub async fn set_group_offsets(
-        &self,
-        group: &str,
-        offsets: &GroupOffsets,
-    ) -> Result<(), ClientError> {
-        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for ((topic, partition), offset) in offsets {
-            topics.entry(topic).or_default().push(
-                m::offset_commit_request::OffsetCommitRequestPartition {
-                    partition_index: partition.get(),
-                    committed_offset: offset.get(),
-                    committed_leader_epoch: -1,
-                    committed_metadata: Some(Str::default()),
-                },
-            );
-        }
-        let topics = topics.into_iter().map(|(name, partitions)| {
-            m::offset_commit_request::OffsetCommitRequestTopic {
-                name: name.into(),
-                partitions,
-                ..Default::default()
+    pub fn set_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a GroupOffsets,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+            for ((topic, partition), offset) in offsets {
+                topics.entry(topic).or_default().push(
+                    m::offset_commit_request::OffsetCommitRequestPartition {
+                        partition_index: partition.get(),
+                        committed_offset: offset.get(),
+                        committed_leader_epoch: -1,
+                        committed_metadata: Some(Str::default()),
+                    },
+                );
             }
-        });
-        let request = m::OffsetCommitRequest {
-            group_id: group.into(),
-            generation_id_or_member_epoch: -1,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
-            for topic in response.topics {
-                for part in topic.partitions {
-                    let subject = format!("{}-{}", topic.name, part.partition_index);
-                    ClientError::check(ApiKey::OffsetCommit, &subject, part.error_code, None)?;
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                m::offset_commit_request::OffsetCommitRequestTopic {
+                    name: name.into(),
+                    partitions,
+                    ..Default::default()
                 }
-            }
-            Ok(())
+            });
+            let request = m::OffsetCommitRequest {
+                group_id: group.into(),
+                generation_id_or_member_epoch: -1,
+                topics: topics.collect(),
+                ..Default::default()
+            };
+            self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
+                for topic in response.topics {
+                    for part in topic.partitions {
+                        let subject = format!("{}-{}", topic.name, part.partition_index);
+                        ClientError::check(ApiKey::OffsetCommit, &subject, part.error_code, None)?;
+                    }
+                }
+                Ok(())
+            })
+            .await
+            .map(|_| ())
         })
-        .await
-        .map(|_| ())
     }
 
     /// Deletes a group that has no members, with its offsets.
-    pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
-        let request = m::DeleteGroupsRequest {
-            groups_names: vec![group.into()],
-        };
-        self.coordinated(Group(group), &request, i16::MAX, |response| {
-            let result = first(ApiKey::DeleteGroups, group, response.results)?;
-            ClientError::check(ApiKey::DeleteGroups, group, result.error_code, None)
+    pub fn delete_group<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = m::DeleteGroupsRequest {
+                groups_names: vec![group.into()],
+            };
+            self.coordinated(Group(group), &request, i16::MAX, |response| {
+                let result = first(ApiKey::DeleteGroups, group, response.results)?;
+                ClientError::check(ApiKey::DeleteGroups, group, result.error_code, None)
+            })
+            .await
+            .map(|_| ())
         })
-        .await
-        .map(|_| ())
     }
 }
 

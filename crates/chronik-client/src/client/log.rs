@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -113,35 +114,39 @@ pub struct NextDeletion {
 
 impl Client {
     /// Finds positions in some partitions of a topic; `None` where no record is as asked.
-    pub async fn list_offsets(
-        &self,
-        topic: &str,
-        partitions: &[(PartitionId, OffsetSpec)],
-    ) -> Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError> {
-        self.list_offsets_with(topic, partitions, IsolationLevel::ReadUncommitted)
-            .await
+    pub fn list_offsets<'a>(
+        &'a self,
+        topic: &'a str,
+        partitions: &'a [(PartitionId, OffsetSpec)],
+    ) -> BoxFuture<'a, Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError>> {
+        Box::pin(async move {
+            self.list_offsets_with(topic, partitions, IsolationLevel::ReadUncommitted)
+                .await
+        })
     }
 
     /// As [`Self::list_offsets`]. With `read_committed`, a partition ends at its last stable offset.
-    pub async fn list_offsets_with(
-        &self,
-        topic: &str,
-        partitions: &[(PartitionId, OffsetSpec)],
+    pub fn list_offsets_with<'a>(
+        &'a self,
+        topic: &'a str,
+        partitions: &'a [(PartitionId, OffsetSpec)],
         isolation: IsolationLevel,
-    ) -> Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError> {
-        let mut retry = self.retry();
-        let mut found = BTreeMap::new();
-        loop {
-            let missing = partitions.iter().filter(|(id, _)| !found.contains_key(id));
-            let missing: Vec<_> = missing.copied().collect();
-            match self.list_once(topic, &missing, isolation, &mut found).await {
-                Ok(()) => return Ok(found),
-                Err(error) => {
-                    self.doubt(topic);
-                    retry.again(error).await?;
+    ) -> BoxFuture<'a, Result<BTreeMap<PartitionId, Option<ListedOffset>>, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            let mut found = BTreeMap::new();
+            loop {
+                let missing = partitions.iter().filter(|(id, _)| !found.contains_key(id));
+                let missing: Vec<_> = missing.copied().collect();
+                match self.list_once(topic, &missing, isolation, &mut found).await {
+                    Ok(()) => return Ok(found),
+                    Err(error) => {
+                        self.doubt(topic);
+                        retry.again(error).await?;
+                    }
                 }
             }
-        }
+        })
     }
 
     async fn list_once(
@@ -198,23 +203,25 @@ impl Client {
     /// The ends of partitions, as far as their leaders tell them within `patience`. All leaders are asked
     /// at the same time, each once for everything that it leads: one that is gone hides nothing else.
     /// Partitions that are not there, or that nobody leads, are left out.
-    pub async fn ends(
+    pub fn ends(
         &self,
         mut partitions: BTreeSet<(String, PartitionId)>,
         patience: Duration,
-    ) -> BTreeMap<(String, PartitionId), Offset> {
-        let mut ends = BTreeMap::new();
-        let mut retry = Retry::new(self.clock(), self.backoff(), patience);
-        let asked = async {
-            while let Err(error) = self.ends_once(&mut partitions, &mut ends).await {
-                if retry.again(error).await.is_err() {
-                    break;
+    ) -> BoxFuture<'_, BTreeMap<(String, PartitionId), Offset>> {
+        Box::pin(async move {
+            let mut ends = BTreeMap::new();
+            let mut retry = Retry::new(self.clock(), self.backoff(), patience);
+            let asked = async {
+                while let Err(error) = self.ends_once(&mut partitions, &mut ends).await {
+                    if retry.again(error).await.is_err() {
+                        break;
+                    }
                 }
-            }
-        };
-        // What was told counts, also while somebody else does not answer.
-        let _ = tokio::time::timeout(patience, asked).await;
-        ends
+            };
+            // What was told counts, also while somebody else does not answer.
+            let _ = tokio::time::timeout(patience, asked).await;
+            ends
+        })
     }
 
     /// Takes from `missing` what is told, and what nobody could tell.
@@ -289,22 +296,24 @@ impl Client {
 
     /// Deletes the records of a partition before `offset`, or all there are; gives the offset
     /// of the first one left.
-    pub async fn delete_records(
-        &self,
-        topic: &str,
+    pub fn delete_records<'a>(
+        &'a self,
+        topic: &'a str,
         partition: PartitionId,
         offset: Option<Offset>,
-    ) -> Result<Offset, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.delete_records_once(topic, partition, offset).await {
-                Ok(low_watermark) => return Ok(low_watermark),
-                Err(error) => {
-                    self.doubt(topic);
-                    retry.again(error).await?;
+    ) -> BoxFuture<'a, Result<Offset, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            loop {
+                match self.delete_records_once(topic, partition, offset).await {
+                    Ok(low_watermark) => return Ok(low_watermark),
+                    Err(error) => {
+                        self.doubt(topic);
+                        retry.again(error).await?;
+                    }
                 }
             }
-        }
+        })
     }
 
     async fn delete_records_once(
@@ -334,25 +343,30 @@ impl Client {
 
     /// What the leaders of a topic's partitions tell of their logs, one attempt. Nodes that cannot
     /// say are left out, and a Kafka tells sizes only.
-    pub async fn partition_storage(&self, topic: &str) -> BTreeMap<PartitionId, PartitionStorage> {
-        let cluster = self.cluster();
-        let Some(known) = cluster.topics.get(topic) else {
-            return BTreeMap::new();
-        };
-        let mut led: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
-        for (id, partition) in &known.partitions {
-            if let Some(leader) = partition.leader {
-                led.entry(leader).or_default().push(id.get());
+    pub fn partition_storage<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, BTreeMap<PartitionId, PartitionStorage>> {
+        Box::pin(async move {
+            let cluster = self.cluster();
+            let Some(known) = cluster.topics.get(topic) else {
+                return BTreeMap::new();
+            };
+            let mut led: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
+            for (id, partition) in &known.partitions {
+                if let Some(leader) = partition.leader {
+                    led.entry(leader).or_default().push(id.get());
+                }
             }
-        }
-        let mut storage = BTreeMap::new();
-        for (node, partitions) in led {
-            match self.storage_on(node, topic, partitions).await {
-                Ok(found) => storage.extend(found),
-                Err(error) => tracing::debug!(%node, %error, "no sizes"),
+            let mut storage = BTreeMap::new();
+            for (node, partitions) in led {
+                match self.storage_on(node, topic, partitions).await {
+                    Ok(found) => storage.extend(found),
+                    Err(error) => tracing::debug!(%node, %error, "no sizes"),
+                }
             }
-        }
-        storage
+            storage
+        })
     }
 
     async fn storage_on(

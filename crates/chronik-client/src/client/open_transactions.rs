@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::MetadataRequest;
 use chronik_types::{ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp};
 
@@ -84,48 +85,50 @@ struct Coordinated {
 
 impl Client {
     /// The open transactions of one topic, or of all. Fails only if the topics cannot be listed.
-    pub async fn open_transactions(
-        &self,
-        topic: Option<&str>,
-    ) -> Result<OpenTransactions, ClientError> {
-        let topics = match topic {
-            Some(name) => [(name.to_owned(), self.topic(name, IfMissing::Fail).await?)].into(),
-            None => self.all_topics().await?,
-        };
-        let partitions = topics.iter().flat_map(|(name, topic)| {
-            let ids = topic.partitions.keys();
-            ids.map(move |id| (name.clone(), *id))
-        });
-        let mut partitions: BTreeSet<_> = partitions.collect();
-        let mut found = OpenTransactions::default();
-        if topic.is_none() {
-            // A periodic health check would otherwise fill the audit log with denials.
-            let unreadable = self.unreadable_topics().await?;
-            for key in partitions.iter().filter(|key| unreadable.contains(&key.0)) {
-                found.leave_unchecked(key.clone(), "this user may not read the topic");
-            }
-            partitions.retain(|key| !unreadable.contains(&key.0));
-        }
-        let cluster = Cluster {
-            topics,
-            brokers: self.cluster().brokers.clone(),
-            ..Cluster::default()
-        };
-        let before = self.open_in(&cluster, &partitions, &mut found).await;
-        if !before.is_empty() {
-            let ids = before.iter().map(|open| open.producer.identity.id);
-            let coordinated = self.coordinated_producers(ids.collect());
-            let coordinated = match tokio::time::timeout(STEP_TIME_MAX, coordinated).await {
-                Ok(result) => result.map_err(|error| error.to_string()),
-                Err(_) => Err("a transaction coordinator is not available".to_owned()),
+    pub fn open_transactions<'a>(
+        &'a self,
+        topic: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<OpenTransactions, ClientError>> {
+        Box::pin(async move {
+            let topics = match topic {
+                Some(name) => [(name.to_owned(), self.topic(name, IfMissing::Fail).await?)].into(),
+                None => self.all_topics().await?,
             };
-            let partitions: BTreeSet<_> = before.iter().map(OpenTransaction::key).collect();
-            let after = self.open_in(&cluster, &partitions, &mut found).await;
-            found.compare(&before, &coordinated, after);
-        }
-        found.unchecked.sort();
-        found.unchecked.dedup();
-        Ok(found)
+            let partitions = topics.iter().flat_map(|(name, topic)| {
+                let ids = topic.partitions.keys();
+                ids.map(move |id| (name.clone(), *id))
+            });
+            let mut partitions: BTreeSet<_> = partitions.collect();
+            let mut found = OpenTransactions::default();
+            if topic.is_none() {
+                // A periodic health check would otherwise fill the audit log with denials.
+                let unreadable = self.unreadable_topics().await?;
+                for key in partitions.iter().filter(|key| unreadable.contains(&key.0)) {
+                    found.leave_unchecked(key.clone(), "this user may not read the topic");
+                }
+                partitions.retain(|key| !unreadable.contains(&key.0));
+            }
+            let cluster = Cluster {
+                topics,
+                brokers: self.cluster().brokers.clone(),
+                ..Cluster::default()
+            };
+            let before = self.open_in(&cluster, &partitions, &mut found).await;
+            if !before.is_empty() {
+                let ids = before.iter().map(|open| open.producer.identity.id);
+                let coordinated = self.coordinated_producers(ids.collect());
+                let coordinated = match tokio::time::timeout(STEP_TIME_MAX, coordinated).await {
+                    Ok(result) => result.map_err(|error| error.to_string()),
+                    Err(_) => Err("a transaction coordinator is not available".to_owned()),
+                };
+                let partitions: BTreeSet<_> = before.iter().map(OpenTransaction::key).collect();
+                let after = self.open_in(&cluster, &partitions, &mut found).await;
+                found.compare(&before, &coordinated, after);
+            }
+            found.unchecked.sort();
+            found.unchecked.dedup();
+            Ok(found)
+        })
     }
 
     /// The topics that the user may describe but not read.

@@ -9,6 +9,7 @@ mod state;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Request};
 use chronik_types::ErrorCode;
@@ -25,28 +26,34 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 impl Client {
     /// Submits an operation, or with `dry_run` only has it planned. A refusal by the controller is
     /// part of the plan, not an error.
-    pub async fn operate(&self, operation: &Operation, dry_run: bool) -> Result<Plan, ClientError> {
-        let request = operation.request(dry_run, self.server_timeout_ms());
-        let timeout = self.options().connection.request_timeout;
-        let mut retry = self.retry();
-        let mut may_be_accepted = false;
-        let plan = loop {
-            let note = |error: &ClientError| {
-                // A controller that loses its term may still have committed the operation.
-                may_be_accepted |= error.outcome_unknown() || error.code().is_some();
+    pub fn operate<'a>(
+        &'a self,
+        operation: &'a Operation,
+        dry_run: bool,
+    ) -> BoxFuture<'a, Result<Plan, ClientError>> {
+        Box::pin(async move {
+            let request = operation.request(dry_run, self.server_timeout_ms());
+            let timeout = self.options().connection.request_timeout;
+            let mut retry = self.retry();
+            let mut may_be_accepted = false;
+            let plan = loop {
+                let note = |error: &ClientError| {
+                    // A controller that loses its term may still have committed the operation.
+                    may_be_accepted |= error.outcome_unknown() || error.code().is_some();
+                };
+                let read = |_: &str, response| Plan::read(response);
+                match self.ask_each(&request, timeout, read, note).await {
+                    Ok(plan) => break plan,
+                    Err(error) => retry.again(error).await?,
+                }
             };
-            let read = |_: &str, response| Plan::read(response);
-            match self.ask_each(&request, timeout, read, note).await {
-                Ok(plan) => break plan,
-                Err(error) => retry.again(error).await?,
+            let code = plan.refusal.as_ref().and_then(ClientError::code);
+            let is_repeated = may_be_accepted && !dry_run && *operation == Operation::Rebalance;
+            if is_repeated && code == Some(ErrorCode::ReassignmentInProgress) {
+                return Ok(self.running_rebalance().await?.unwrap_or(plan));
             }
-        };
-        let code = plan.refusal.as_ref().and_then(ClientError::code);
-        let is_repeated = may_be_accepted && !dry_run && *operation == Operation::Rebalance;
-        if is_repeated && code == Some(ErrorCode::ReassignmentInProgress) {
-            return Ok(self.running_rebalance().await?.unwrap_or(plan));
-        }
-        Ok(plan)
+            Ok(plan)
+        })
     }
 
     /// What is left of a rebalance that was accepted although its response was lost.
@@ -62,85 +69,107 @@ impl Client {
 
     /// The current state of the nodes and, if requested, of the moves. Retries while there is no
     /// controller.
-    pub async fn describe_operations(&self, with_moves: bool) -> Result<Operations, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.poll_operations(with_moves).await {
-                Err(error) => retry.again(error).await?,
-                described => return described,
+    pub fn describe_operations(
+        &self,
+        with_moves: bool,
+    ) -> BoxFuture<'_, Result<Operations, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            loop {
+                match self.poll_operations(with_moves).await {
+                    Err(error) => retry.again(error).await?,
+                    described => return described,
+                }
             }
-        }
+        })
     }
 
     /// As [`Self::describe_operations`], but sends each node at most one request.
-    pub async fn poll_operations(&self, include_moves: bool) -> Result<Operations, ClientError> {
-        let request = m::DescribeOperationsRequest { include_moves };
-        let read = |addr: &str, response: m::DescribeOperationsResponse| {
-            let message = response.error_message.as_deref();
-            ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
-            Ok(Operations::read(addr, response))
-        };
-        let described = self.ask_each(&request, DESCRIBE_TIMEOUT, read, |_| {});
-        let described = described.await?;
-        let known = self.cluster();
-        let mut nodes = described.nodes.iter();
-        if nodes.any(|(id, node)| !node.fenced && !known.brokers.contains_key(id)) {
-            // A long wait may outlast the nodes that were known. After a failure the next poll tries again.
-            let _ = self.refresh(Some(&[]), IfMissing::Fail).await;
-        }
-        Ok(described)
+    pub fn poll_operations(
+        &self,
+        include_moves: bool,
+    ) -> BoxFuture<'_, Result<Operations, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeOperationsRequest { include_moves };
+            let read = |addr: &str, response: m::DescribeOperationsResponse| {
+                let message = response.error_message.as_deref();
+                ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
+                Ok(Operations::read(addr, response))
+            };
+            let described = self.ask_each(&request, DESCRIBE_TIMEOUT, read, |_| {});
+            let described = described.await?;
+            let known = self.cluster();
+            let mut nodes = described.nodes.iter();
+            if nodes.any(|(id, node)| !node.fenced && !known.brokers.contains_key(id)) {
+                // A long wait may outlast the nodes that were known. After a failure the next poll tries again.
+                let _ = self.refresh(Some(&[]), IfMissing::Fail).await;
+            }
+            Ok(described)
+        })
     }
 
     /// The nodes and moves as the node at an address knows them, even without a controller.
-    pub async fn operations_at(&self, addr: &str) -> Result<Operations, ClientError> {
-        let request = m::DescribeOperationsRequest {
-            include_moves: true,
-        };
-        let response = self.connection(addr).await?.ask(&request).await?;
-        if response.error_code != ErrorCode::NotController.code() {
-            let message = response.error_message.as_deref();
-            ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
-        }
-        Ok(Operations::read(addr, response))
+    pub fn operations_at<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, Result<Operations, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeOperationsRequest {
+                include_moves: true,
+            };
+            let response = self.connection(addr).await?.ask(&request).await?;
+            if response.error_code != ErrorCode::NotController.code() {
+                let message = response.error_message.as_deref();
+                ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
+            }
+            Ok(Operations::read(addr, response))
+        })
     }
 
     /// The finalised level of a feature; 0 if it has none.
-    pub async fn finalised_level(&self, feature: &str) -> Result<i16, ClientError> {
-        let request = m::ApiVersionsRequest {
-            client_software_name: "chronik".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-        };
-        self.try_any(&request, |response| {
-            ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
-            let mut features = response.finalized_features.iter();
-            let found = features.find(|finalised| &*finalised.name == feature);
-            Ok(found.map_or(0, |finalised| finalised.max_version_level))
+    pub fn finalised_level<'a>(
+        &'a self,
+        feature: &'a str,
+    ) -> BoxFuture<'a, Result<i16, ClientError>> {
+        Box::pin(async move {
+            let request = m::ApiVersionsRequest {
+                client_software_name: "chronik".into(),
+                client_software_version: env!("CARGO_PKG_VERSION").into(),
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
+                let mut features = response.finalized_features.iter();
+                let found = features.find(|finalised| &*finalised.name == feature);
+                Ok(found.map_or(0, |finalised| finalised.max_version_level))
+            })
+            .await
         })
-        .await
     }
 
     /// Finalises levels of features, all or none. With `dry_run` it only checks that this is possible.
-    pub async fn finalise_levels(
-        &self,
-        levels: &[(&str, i16)],
+    pub fn finalise_levels<'a>(
+        &'a self,
+        levels: &'a [(&'a str, i16)],
         dry_run: bool,
-    ) -> Result<(), ClientError> {
-        let update =
-            |&(feature, level): &(&str, i16)| m::update_features_request::FeatureUpdateKey {
-                feature: feature.into(),
-                max_version_level: level,
-                ..Default::default()
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let update =
+                |&(feature, level): &(&str, i16)| m::update_features_request::FeatureUpdateKey {
+                    feature: feature.into(),
+                    max_version_level: level,
+                    ..Default::default()
+                };
+            let request = m::UpdateFeaturesRequest {
+                timeout_ms: self.server_timeout_ms(),
+                feature_updates: levels.iter().map(update).collect(),
+                validate_only: dry_run,
             };
-        let request = m::UpdateFeaturesRequest {
-            timeout_ms: self.server_timeout_ms(),
-            feature_updates: levels.iter().map(update).collect(),
-            validate_only: dry_run,
-        };
-        self.try_any(&request, |response| {
-            let message = response.error_message.as_deref();
-            ClientError::check(ApiKey::UpdateFeatures, "", response.error_code, message)
+            self.try_any(&request, |response| {
+                let message = response.error_message.as_deref();
+                ClientError::check(ApiKey::UpdateFeatures, "", response.error_code, message)
+            })
+            .await
         })
-        .await
     }
 
     /// Sends a request to one node after another until a response is final. `on_failure` sees each

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::describe_producers_request::TopicRequest;
 use chronik_protocol::generated::describe_producers_response::ProducerState;
@@ -54,26 +55,29 @@ type Described = BTreeMap<(String, PartitionId), Result<Vec<ActiveProducer>, Cli
 
 impl Client {
     /// The producers of each of these partitions.
-    pub async fn describe_producers(
-        &self,
-        partitions: &BTreeSet<(String, PartitionId)>,
-    ) -> Result<BTreeMap<(String, PartitionId), Vec<ActiveProducer>>, ClientError> {
-        let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| &**topic).collect();
-        let topics: Vec<&str> = topics.into_iter().collect();
-        let limit = self.options().connection.request_timeout;
-        let mut retry = self.retry();
-        loop {
-            let attempt = async {
-                let cluster = self.refresh(Some(&topics), IfMissing::Fail).await?;
-                let described = self.producers_once(&cluster, partitions, limit).await;
-                let described = described.into_iter();
-                described.map(|(key, found)| Ok((key, found?))).collect()
-            };
-            match attempt.await {
-                Err(error) => retry.again(error).await?,
-                done => return done,
+    pub fn describe_producers<'a>(
+        &'a self,
+        partitions: &'a BTreeSet<(String, PartitionId)>,
+    ) -> BoxFuture<'a, Result<BTreeMap<(String, PartitionId), Vec<ActiveProducer>>, ClientError>>
+    {
+        Box::pin(async move {
+            let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| &**topic).collect();
+            let topics: Vec<&str> = topics.into_iter().collect();
+            let limit = self.options().connection.request_timeout;
+            let mut retry = self.retry();
+            loop {
+                let attempt = async {
+                    let cluster = self.refresh(Some(&topics), IfMissing::Fail).await?;
+                    let described = self.producers_once(&cluster, partitions, limit).await;
+                    let described = described.into_iter();
+                    described.map(|(key, found)| Ok((key, found?))).collect()
+                };
+                match attempt.await {
+                    Err(error) => retry.again(error).await?,
+                    done => return done,
+                }
             }
-        }
+        })
     }
 
     /// Sends one request to each leader, all at once. Every partition has a result after `limit`.
@@ -129,34 +133,36 @@ impl Client {
     /// a transaction that a coordinator still manages; see [`Self::open_transactions`].
     ///
     /// One attempt only: a repeated marker could abort the producer's next transaction.
-    pub async fn write_abort_marker(
-        &self,
-        topic: &str,
+    pub fn write_abort_marker<'a>(
+        &'a self,
+        topic: &'a str,
         partition: PartitionId,
         producer: ProducerIdentity,
         coordinator_epoch: Option<i32>,
-    ) -> Result<(), ClientError> {
-        let request = WriteTxnMarkersRequest {
-            markers: vec![WritableTxnMarker {
-                producer_id: producer.id.get(),
-                producer_epoch: producer.epoch.get(),
-                transaction_result: false,
-                topics: vec![WritableTxnMarkerTopic {
-                    name: topic.into(),
-                    partition_indexes: vec![partition.get()],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = WriteTxnMarkersRequest {
+                markers: vec![WritableTxnMarker {
+                    producer_id: producer.id.get(),
+                    producer_epoch: producer.epoch.get(),
+                    transaction_result: false,
+                    topics: vec![WritableTxnMarkerTopic {
+                        name: topic.into(),
+                        partition_indexes: vec![partition.get()],
+                    }],
+                    // A higher epoch than the partition's would fence the real coordinator.
+                    coordinator_epoch: coordinator_epoch.unwrap_or(0),
+                    transaction_version: 0,
                 }],
-                // A higher epoch than the partition's would fence the real coordinator.
-                coordinator_epoch: coordinator_epoch.unwrap_or(0),
-                transaction_version: 0,
-            }],
-        };
-        let leader = self.leader(topic, partition).await?;
-        let response = self.connection(&leader.addr).await?.ask(&request).await?;
-        let (api, subject) = (ApiKey::WriteTxnMarkers, format!("{topic}-{partition}"));
-        let result = first(api, &subject, response.markers)?;
-        let result = first(api, &subject, result.topics)?;
-        let result = first(api, &subject, result.partitions)?;
-        ClientError::check(api, &subject, result.error_code, None)
+            };
+            let leader = self.leader(topic, partition).await?;
+            let response = self.connection(&leader.addr).await?.ask(&request).await?;
+            let (api, subject) = (ApiKey::WriteTxnMarkers, format!("{topic}-{partition}"));
+            let result = first(api, &subject, response.markers)?;
+            let result = first(api, &subject, result.topics)?;
+            let result = first(api, &subject, result.partitions)?;
+            ClientError::check(api, &subject, result.error_code, None)
+        })
     }
 }
 

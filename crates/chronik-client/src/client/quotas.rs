@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Str};
 use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -19,57 +20,61 @@ pub type QuotaLimits = BTreeMap<String, f64>;
 
 impl Client {
     /// All quotas.
-    pub async fn quotas(&self) -> Result<BTreeMap<QuotaEntity, QuotaLimits>, ClientError> {
-        let api = ApiKey::DescribeClientQuotas;
-        let request = m::DescribeClientQuotasRequest {
-            components: Vec::new(),
-            strict: false,
-        };
-        self.try_any(&request, |response| {
-            let message = response.error_message.as_deref();
-            ClientError::check(api, "", response.error_code, message)?;
-            let mut quotas = BTreeMap::new();
-            for entry in response.entries.iter().flatten() {
-                let entity = entry.entity.iter().map(|part| {
-                    let name = part.entity_name.as_ref().map(ToString::to_string);
-                    (part.entity_type.to_string(), name)
-                });
-                let limits = entry.values.iter();
-                let limits = limits.map(|limit| (limit.key.to_string(), limit.value));
-                quotas.insert(entity.collect(), limits.collect());
-            }
-            Ok(quotas)
+    pub fn quotas(&self) -> BoxFuture<'_, Result<BTreeMap<QuotaEntity, QuotaLimits>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::DescribeClientQuotas;
+            let request = m::DescribeClientQuotasRequest {
+                components: Vec::new(),
+                strict: false,
+            };
+            self.try_any(&request, |response| {
+                let message = response.error_message.as_deref();
+                ClientError::check(api, "", response.error_code, message)?;
+                let mut quotas = BTreeMap::new();
+                for entry in response.entries.iter().flatten() {
+                    let entity = entry.entity.iter().map(|part| {
+                        let name = part.entity_name.as_ref().map(ToString::to_string);
+                        (part.entity_type.to_string(), name)
+                    });
+                    let limits = entry.values.iter();
+                    let limits = limits.map(|limit| (limit.key.to_string(), limit.value));
+                    quotas.insert(entity.collect(), limits.collect());
+                }
+                Ok(quotas)
+            })
+            .await
         })
-        .await
     }
 
     /// Sets the limits that have a value, and deletes the others.
-    pub async fn alter_quota(
-        &self,
-        entity: &QuotaEntity,
-        limits: &[(String, Option<f64>)],
-    ) -> Result<(), ClientError> {
-        let api = ApiKey::AlterClientQuotas;
-        let entity = entity.iter().map(|(entity_type, name)| EntityData {
-            entity_type: entity_type.into(),
-            entity_name: name.as_ref().map(Str::from),
-        });
-        let ops = limits.iter().map(|(key, value)| OpData {
-            key: key.into(),
-            value: value.unwrap_or_default(),
-            remove: value.is_none(),
-        });
-        let request = m::AlterClientQuotasRequest {
-            entries: vec![EntryData {
-                entity: entity.collect(),
-                ops: ops.collect(),
-            }],
-            validate_only: false,
-        };
-        self.try_any(&request, |response| {
-            let result = first(api, "the quota", response.entries)?;
-            ClientError::check(api, "", result.error_code, result.error_message.as_deref())
+    pub fn alter_quota<'a>(
+        &'a self,
+        entity: &'a QuotaEntity,
+        limits: &'a [(String, Option<f64>)],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::AlterClientQuotas;
+            let entity = entity.iter().map(|(entity_type, name)| EntityData {
+                entity_type: entity_type.into(),
+                entity_name: name.as_ref().map(Str::from),
+            });
+            let ops = limits.iter().map(|(key, value)| OpData {
+                key: key.into(),
+                value: value.unwrap_or_default(),
+                remove: value.is_none(),
+            });
+            let request = m::AlterClientQuotasRequest {
+                entries: vec![EntryData {
+                    entity: entity.collect(),
+                    ops: ops.collect(),
+                }],
+                validate_only: false,
+            };
+            self.try_any(&request, |response| {
+                let result = first(api, "the quota", response.entries)?;
+                ClientError::check(api, "", result.error_code, result.error_message.as_deref())
+            })
+            .await
         })
-        .await
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Request};
 use chronik_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId};
@@ -118,189 +119,212 @@ pub struct ReplicatedPartition {
 
 impl Client {
     /// The quorum of the cluster's metadata, from any node.
-    pub async fn describe_quorum(&self) -> Result<Quorum, ClientError> {
-        let request = m::DescribeQuorumRequest {
-            topics: vec![m::describe_quorum_request::TopicData {
-                topic_name: METADATA_TOPIC.into(),
-                partitions: vec![Default::default()],
-            }],
-            ..Default::default()
-        };
-        let api = ApiKey::DescribeQuorum;
-        self.try_any(&request, |response| {
-            let message = response.error_message.as_deref();
-            ClientError::check(api, "", response.error_code, message)?;
-            let topic = first(api, METADATA_TOPIC, response.topics)?;
-            let log = first(api, METADATA_TOPIC, topic.partitions)?;
-            let message = log.error_message.as_deref();
-            ClientError::check(api, "", log.error_code, message)?;
-            Ok(quorum(log))
+    pub fn describe_quorum(&self) -> BoxFuture<'_, Result<Quorum, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeQuorumRequest {
+                topics: vec![m::describe_quorum_request::TopicData {
+                    topic_name: METADATA_TOPIC.into(),
+                    partitions: vec![Default::default()],
+                }],
+                ..Default::default()
+            };
+            let api = ApiKey::DescribeQuorum;
+            self.try_any(&request, |response| {
+                let message = response.error_message.as_deref();
+                ClientError::check(api, "", response.error_code, message)?;
+                let topic = first(api, METADATA_TOPIC, response.topics)?;
+                let log = first(api, METADATA_TOPIC, topic.partitions)?;
+                let message = log.error_message.as_deref();
+                ClientError::check(api, "", log.error_code, message)?;
+                Ok(quorum(log))
+            })
+            .await
         })
-        .await
     }
 
     /// The registered nodes, as the node at an address knows them, or any.
-    pub async fn describe_nodes(
-        &self,
-        addr: Option<&str>,
-    ) -> Result<BTreeMap<NodeId, RegisteredNode>, ClientError> {
-        let request = m::DescribeClusterRequest {
-            endpoint_type: BROKERS,
-            include_fenced_brokers: true,
-            ..Default::default()
-        };
-        let response = self.ask_at(addr, &request).await?;
-        let message = response.error_message.as_deref();
-        ClientError::check(ApiKey::DescribeCluster, "", response.error_code, message)?;
-        let nodes = response.brokers.into_iter().map(|broker| {
-            let host = match broker.host.as_str() {
-                host if host.contains(':') => format!("[{host}]"),
-                host => host.to_owned(),
+    pub fn describe_nodes<'a>(
+        &'a self,
+        addr: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<BTreeMap<NodeId, RegisteredNode>, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeClusterRequest {
+                endpoint_type: BROKERS,
+                include_fenced_brokers: true,
+                ..Default::default()
             };
-            let node = RegisteredNode {
-                addr: format!("{host}:{}", broker.port),
-                rack: broker.rack.map(|rack| rack.to_string()),
-                fenced: broker.is_fenced,
-            };
-            (NodeId::new(broker.broker_id), node)
-        });
-        Ok(nodes.collect())
+            let response = self.ask_at(addr, &request).await?;
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::DescribeCluster, "", response.error_code, message)?;
+            let nodes = response.brokers.into_iter().map(|broker| {
+                let host = match broker.host.as_str() {
+                    host if host.contains(':') => format!("[{host}]"),
+                    host => host.to_owned(),
+                };
+                let node = RegisteredNode {
+                    addr: format!("{host}:{}", broker.port),
+                    rack: broker.rack.map(|rack| rack.to_string()),
+                    fenced: broker.is_fenced,
+                };
+                (NodeId::new(broker.broker_id), node)
+            });
+            Ok(nodes.collect())
+        })
     }
 
     /// The id of the cluster that the node at an address belongs to; `None` while it is in none.
-    pub async fn cluster_at(&self, addr: &str) -> Result<Option<String>, ClientError> {
-        let request = m::DescribeClusterRequest {
-            endpoint_type: BROKERS,
-            ..Default::default()
-        };
-        let response = self.ask_at(Some(addr), &request).await?;
-        let message = response.error_message.as_deref();
-        ClientError::check(ApiKey::DescribeCluster, "", response.error_code, message)?;
-        let id = response.cluster_id.to_string();
-        Ok((!id.is_empty()).then_some(id))
+    pub fn cluster_at<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeClusterRequest {
+                endpoint_type: BROKERS,
+                ..Default::default()
+            };
+            let response = self.ask_at(Some(addr), &request).await?;
+            let message = response.error_message.as_deref();
+            ClientError::check(ApiKey::DescribeCluster, "", response.error_code, message)?;
+            let id = response.cluster_id.to_string();
+            Ok((!id.is_empty()).then_some(id))
+        })
     }
 
     /// How current the metadata of the node at an address is; `None` if it does not say.
-    pub async fn node_image(&self, addr: &str) -> Result<Option<NodeImage>, ClientError> {
-        let request = m::DescribeQuorumRequest {
-            include_image: true,
-            ..Default::default()
-        };
-        // Connecting does not count as time on the way.
-        let connection = self.connection(addr).await?;
-        let before = self.clock().wall().as_millis();
-        let response = connection.ask(&request).await?;
-        let after = self.clock().wall().as_millis();
-        Ok(response.image.map(|image| NodeImage {
-            end: Offset::new(image.end_offset),
-            high_watermark: Offset::new(image.high_watermark),
-            contact_ago: millis(image.leader_contact_ms),
-            clock_ahead_ms: image.time_ms - (before + after) / 2,
-            clock_error_ms: (after - before).max(0) / 2 + 1,
-            stalls: (image.stalls.iter())
-                .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
-                .collect(),
-        }))
+    pub fn node_image<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, Result<Option<NodeImage>, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeQuorumRequest {
+                include_image: true,
+                ..Default::default()
+            };
+            // Connecting does not count as time on the way.
+            let connection = self.connection(addr).await?;
+            let before = self.clock().wall().as_millis();
+            let response = connection.ask(&request).await?;
+            let after = self.clock().wall().as_millis();
+            Ok(response.image.map(|image| NodeImage {
+                end: Offset::new(image.end_offset),
+                high_watermark: Offset::new(image.high_watermark),
+                contact_ago: millis(image.leader_contact_ms),
+                clock_ahead_ms: image.time_ms - (before + after) / 2,
+                clock_error_ms: (after - before).max(0) / 2 + 1,
+                stalls: (image.stalls.iter())
+                    .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
+                    .collect(),
+            }))
+        })
     }
 
     /// The disk of the node at an address, or the fullest of several; `None` if it does not say.
-    pub async fn node_disk(&self, addr: &str) -> Result<Option<NodeDisk>, ClientError> {
-        let request = m::DescribeLogDirsRequest {
-            // The directories alone.
-            topics: Some(Vec::new()),
-            ..Default::default()
-        };
-        let response = self.ask_at(Some(addr), &request).await?;
-        ClientError::check(ApiKey::DescribeLogDirs, "", response.error_code, None)?;
-        let disks = response.results.iter().filter_map(|dir| {
-            Some(NodeDisk {
-                total: u64::try_from(dir.total_bytes).ok()?,
-                usable: u64::try_from(dir.usable_bytes).ok()?,
-            })
-        });
-        Ok(disks.min_by_key(|disk| disk.usable))
+    pub fn node_disk<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, Result<Option<NodeDisk>, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeLogDirsRequest {
+                // The directories alone.
+                topics: Some(Vec::new()),
+                ..Default::default()
+            };
+            let response = self.ask_at(Some(addr), &request).await?;
+            ClientError::check(ApiKey::DescribeLogDirs, "", response.error_code, None)?;
+            let disks = response.results.iter().filter_map(|dir| {
+                Some(NodeDisk {
+                    total: u64::try_from(dir.total_bytes).ok()?,
+                    usable: u64::try_from(dir.usable_bytes).ok()?,
+                })
+            });
+            Ok(disks.min_by_key(|disk| disk.usable))
+        })
     }
 
     /// Which of these partitions, by topic, the node at an address holds and cannot use: their files
     /// are damaged, or could not be opened.
-    pub async fn offline_replicas(
-        &self,
-        addr: &str,
-        partitions: &BTreeMap<String, Vec<PartitionId>>,
-    ) -> Result<BTreeMap<String, Vec<PartitionId>>, ClientError> {
-        let mut offline = BTreeMap::new();
-        if partitions.is_empty() {
-            return Ok(offline);
-        }
-        for topic in self.ends_at(addr, partitions).await?.topics {
-            let failed = topic.partitions.iter().filter(|partition| {
-                // Whoever only follows says so with another code.
-                partition.error_code == ErrorCode::KafkaStorageError.code()
-            });
-            let failed: Vec<_> = failed
-                .map(|partition| PartitionId::new(partition.partition_index))
-                .collect();
-            if !failed.is_empty() {
-                offline.insert(topic.name.to_string(), failed);
+    pub fn offline_replicas<'a>(
+        &'a self,
+        addr: &'a str,
+        partitions: &'a BTreeMap<String, Vec<PartitionId>>,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<PartitionId>>, ClientError>> {
+        Box::pin(async move {
+            let mut offline = BTreeMap::new();
+            if partitions.is_empty() {
+                return Ok(offline);
             }
-        }
-        Ok(offline)
+            for topic in self.ends_at(addr, partitions).await?.topics {
+                let failed = topic.partitions.iter().filter(|partition| {
+                    // Whoever only follows says so with another code.
+                    partition.error_code == ErrorCode::KafkaStorageError.code()
+                });
+                let failed: Vec<_> = failed
+                    .map(|partition| PartitionId::new(partition.partition_index))
+                    .collect();
+                if !failed.is_empty() {
+                    offline.insert(topic.name.to_string(), failed);
+                }
+            }
+            Ok(offline)
+        })
     }
 
     /// All topics with the state of their replicas, as the node at an address knows them, or any.
-    pub async fn describe_replicas(
-        &self,
-        addr: Option<&str>,
-    ) -> Result<BTreeMap<String, ReplicatedTopic>, ClientError> {
-        // Listed before and after the topics, so that a new replica does not seem to lag if its move
-        // ends or begins in between. A Kafka without a controller does not list them.
-        let list = m::ListPartitionReassignmentsRequest::default();
-        let before = self.ask_at(addr, &list).await.ok();
-        let mut topics = BTreeMap::<String, ReplicatedTopic>::new();
-        let mut request = m::DescribeTopicPartitionsRequest {
-            response_partition_limit: PAGE,
-            include_min_isr: true,
-            ..Default::default()
-        };
-        loop {
-            let response = self.ask_at(addr, &request).await?;
-            for topic in response.topics {
-                let Some(name) = topic.name else { continue };
-                let known = topics.entry(name.to_string()).or_default();
-                known.internal = topic.is_internal;
-                known
-                    .partitions
-                    .extend(topic.partitions.into_iter().map(|partition| {
-                        let id = PartitionId::new(partition.partition_index);
-                        (id, replicated(partition))
-                    }));
+    pub fn describe_replicas<'a>(
+        &'a self,
+        addr: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, ReplicatedTopic>, ClientError>> {
+        Box::pin(async move {
+            // Listed before and after the topics, so that a new replica does not seem to lag if its move
+            // ends or begins in between. A Kafka without a controller does not list them.
+            let list = m::ListPartitionReassignmentsRequest::default();
+            let before = self.ask_at(addr, &list).await.ok();
+            let mut topics = BTreeMap::<String, ReplicatedTopic>::new();
+            let mut request = m::DescribeTopicPartitionsRequest {
+                response_partition_limit: PAGE,
+                include_min_isr: true,
+                ..Default::default()
+            };
+            loop {
+                let response = self.ask_at(addr, &request).await?;
+                for topic in response.topics {
+                    let Some(name) = topic.name else { continue };
+                    let known = topics.entry(name.to_string()).or_default();
+                    known.internal = topic.is_internal;
+                    known
+                        .partitions
+                        .extend(topic.partitions.into_iter().map(|partition| {
+                            let id = PartitionId::new(partition.partition_index);
+                            (id, replicated(partition))
+                        }));
+                }
+                let Some(next) = response.next_cursor else {
+                    break;
+                };
+                request.cursor = Some(m::describe_topic_partitions_request::Cursor {
+                    topic_name: next.topic_name,
+                    partition_index: next.partition_index,
+                });
             }
-            let Some(next) = response.next_cursor else {
-                break;
+            let after = match &before {
+                Some(listed) if listed.error_code == 0 => self.ask_at(addr, &list).await.ok(),
+                _ => None,
             };
-            request.cursor = Some(m::describe_topic_partitions_request::Cursor {
-                topic_name: next.topic_name,
-                partition_index: next.partition_index,
-            });
-        }
-        let after = match &before {
-            Some(listed) if listed.error_code == 0 => self.ask_at(addr, &list).await.ok(),
-            _ => None,
-        };
-        let moving = before.into_iter().chain(after);
-        for topic in moving.flat_map(|listed| listed.topics) {
-            let known = topics.get_mut(topic.name.as_str());
-            let Some(known) = known.map(|known| &mut known.partitions) else {
-                continue;
-            };
-            for partition in topic.partitions {
-                let id = PartitionId::new(partition.partition_index);
-                if let Some(known) = known.get_mut(&id) {
-                    known.adding = nodes(partition.adding_replicas);
+            let moving = before.into_iter().chain(after);
+            for topic in moving.flat_map(|listed| listed.topics) {
+                let known = topics.get_mut(topic.name.as_str());
+                let Some(known) = known.map(|known| &mut known.partitions) else {
+                    continue;
+                };
+                for partition in topic.partitions {
+                    let id = PartitionId::new(partition.partition_index);
+                    if let Some(known) = known.get_mut(&id) {
+                        known.adding = nodes(partition.adding_replicas);
+                    }
                 }
             }
-        }
-        Ok(topics)
+            Ok(topics)
+        })
     }
 
     async fn ask_at<R: Request + 'static>(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated as m;
 use chronik_types::{
@@ -60,35 +61,39 @@ pub struct DescribedTransaction {
 
 impl Client {
     /// The transaction protocol of the cluster's finalised `transaction.version`.
-    pub async fn transaction_version(&self) -> Result<TransactionVersion, ClientError> {
-        let request = api_versions_request();
-        let mut retry = self.retry();
-        loop {
-            match self.ask_any(&request).await {
-                Ok(response) => {
-                    ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
-                    let mut features = response.finalized_features.iter();
-                    let found = features.find(|f| f.name.as_str() == TransactionVersion::NAME);
-                    let level = found.map_or(0, |feature| feature.max_version_level);
-                    return Ok(TransactionVersion::from_level(level));
+    pub fn transaction_version(&self) -> BoxFuture<'_, Result<TransactionVersion, ClientError>> {
+        Box::pin(async move {
+            let request = api_versions_request();
+            let mut retry = self.retry();
+            loop {
+                match self.ask_any(&request).await {
+                    Ok(response) => {
+                        ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
+                        let mut features = response.finalized_features.iter();
+                        let found = features.find(|f| f.name.as_str() == TransactionVersion::NAME);
+                        let level = found.map_or(0, |feature| feature.max_version_level);
+                        return Ok(TransactionVersion::from_level(level));
+                    }
+                    Err(error) => retry.again(error).await?,
                 }
-                Err(error) => retry.again(error).await?,
             }
-        }
+        })
     }
 
     /// The transactional ids of all nodes that the caller may describe, sorted.
-    pub async fn list_transactions(
-        &self,
-        filter: &TransactionFilter,
-    ) -> Result<Vec<ListedTransaction>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.list_transactions_once(filter).await {
-                Err(error) => retry.again(error).await?,
-                done => return done,
+    pub fn list_transactions<'a>(
+        &'a self,
+        filter: &'a TransactionFilter,
+    ) -> BoxFuture<'a, Result<Vec<ListedTransaction>, ClientError>> {
+        Box::pin(async move {
+            let mut retry = self.retry();
+            loop {
+                match self.list_transactions_once(filter).await {
+                    Err(error) => retry.again(error).await?,
+                    done => return done,
+                }
             }
-        }
+        })
     }
 
     async fn list_transactions_once(
@@ -124,60 +129,69 @@ impl Client {
     }
 
     /// Describes a transactional id; `None` if its coordinator does not know it.
-    pub async fn describe_transaction(
-        &self,
-        id: &str,
-    ) -> Result<Option<DescribedTransaction>, ClientError> {
-        let api = ApiKey::DescribeTransactions;
-        let request = m::DescribeTransactionsRequest {
-            transactional_ids: vec![id.into()],
-        };
-        let described = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
-            let found = first(api, id, response.transaction_states)?;
-            if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
+    pub fn describe_transaction<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Option<DescribedTransaction>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::DescribeTransactions;
+            let request = m::DescribeTransactionsRequest {
+                transactional_ids: vec![id.into()],
+            };
+            let described = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
+                let found = first(api, id, response.transaction_states)?;
+                if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
+                    return Ok(None);
+                }
+                ClientError::check(api, id, found.error_code, None)?;
+                Ok(Some(found))
+            });
+            let (coordinator, Some(found)) = described.await? else {
                 return Ok(None);
-            }
-            ClientError::check(api, id, found.error_code, None)?;
-            Ok(Some(found))
-        });
-        let (coordinator, Some(found)) = described.await? else {
-            return Ok(None);
-        };
-        let partitions = found.topics.iter().flat_map(|topic| {
-            let ids = topic.partitions.iter();
-            ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
-        });
-        let started = found.transaction_start_time_ms;
-        Ok(Some(DescribedTransaction {
-            transactional_id: id.to_owned(),
-            state: found.transaction_state.to_string(),
-            producer: ProducerIdentity {
-                id: ProducerId::new(found.producer_id),
-                epoch: ProducerEpoch::new(found.producer_epoch),
-            },
-            timeout: Duration::from_millis(found.transaction_timeout_ms.try_into().unwrap_or(0)),
-            started: (started >= 0).then(|| Timestamp::from_millis(started)),
-            partitions: partitions.collect(),
-            coordinator,
-        }))
+            };
+            let partitions = found.topics.iter().flat_map(|topic| {
+                let ids = topic.partitions.iter();
+                ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
+            });
+            let started = found.transaction_start_time_ms;
+            Ok(Some(DescribedTransaction {
+                transactional_id: id.to_owned(),
+                state: found.transaction_state.to_string(),
+                producer: ProducerIdentity {
+                    id: ProducerId::new(found.producer_id),
+                    epoch: ProducerEpoch::new(found.producer_epoch),
+                },
+                timeout: Duration::from_millis(
+                    found.transaction_timeout_ms.try_into().unwrap_or(0),
+                ),
+                started: (started >= 0).then(|| Timestamp::from_millis(started)),
+                partitions: partitions.collect(),
+                coordinator,
+            }))
+        })
     }
 
     /// Fences the producer of a transactional id, and waits until its open transaction is aborted.
     /// A transaction that is already committing completes. Creates the id if it does not exist.
-    pub async fn fence_producer(&self, id: &str) -> Result<ProducerIdentity, ClientError> {
-        let request = m::InitProducerIdRequest {
-            transactional_id: Some(id.into()),
-            // No transaction runs with this timeout; it only has to be one that every broker accepts.
-            transaction_timeout_ms: 1,
-            ..Default::default()
-        };
-        let fenced = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
-            ClientError::check(ApiKey::InitProducerId, id, response.error_code, None)?;
-            Ok(ProducerIdentity {
-                id: ProducerId::new(response.producer_id),
-                epoch: ProducerEpoch::new(response.producer_epoch),
-            })
-        });
-        Ok(fenced.await?.1)
+    pub fn fence_producer<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<ProducerIdentity, ClientError>> {
+        Box::pin(async move {
+            let request = m::InitProducerIdRequest {
+                transactional_id: Some(id.into()),
+                // No transaction runs with this timeout; it only has to be one that every broker accepts.
+                transaction_timeout_ms: 1,
+                ..Default::default()
+            };
+            let fenced = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
+                ClientError::check(ApiKey::InitProducerId, id, response.error_code, None)?;
+                Ok(ProducerIdentity {
+                    id: ProducerId::new(response.producer_id),
+                    epoch: ProducerEpoch::new(response.producer_epoch),
+                })
+            });
+            Ok(fenced.await?.1)
+        })
     }
 }

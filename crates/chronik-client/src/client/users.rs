@@ -9,6 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated as m;
 use chronik_types::{Principal, Timestamp};
@@ -43,68 +44,74 @@ pub struct DelegationToken {
 
 impl Client {
     /// All users that have a SCRAM credential.
-    pub async fn users(&self) -> Result<BTreeMap<String, ScramCredentials>, ClientError> {
-        let api = ApiKey::DescribeUserScramCredentials;
-        // An empty list means all users. Kafka sends no response to a denied request with a null list.
-        let request = m::DescribeUserScramCredentialsRequest {
-            users: Some(Vec::new()),
-        };
-        self.try_any(&request, |response| {
-            let message = response.error_message.as_deref();
-            ClientError::check(api, "", response.error_code, message)?;
-            let mut users = BTreeMap::new();
-            for result in &response.results {
-                let message = result.error_message.as_deref();
-                ClientError::check(api, &result.user, result.error_code, message)?;
-                let credentials = ScramMechanism::ALL.into_iter().filter_map(|mechanism| {
-                    let mut infos = result.credential_infos.iter();
-                    let info = infos.find(|info| info.mechanism == mechanism as i8)?;
-                    Some((mechanism, info.iterations))
-                });
-                users.insert(result.user.to_string(), credentials.collect());
-            }
-            Ok(users)
+    pub fn users(&self) -> BoxFuture<'_, Result<BTreeMap<String, ScramCredentials>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::DescribeUserScramCredentials;
+            // An empty list means all users. Kafka sends no response to a denied request with a null list.
+            let request = m::DescribeUserScramCredentialsRequest {
+                users: Some(Vec::new()),
+            };
+            self.try_any(&request, |response| {
+                let message = response.error_message.as_deref();
+                ClientError::check(api, "", response.error_code, message)?;
+                let mut users = BTreeMap::new();
+                for result in &response.results {
+                    let message = result.error_message.as_deref();
+                    ClientError::check(api, &result.user, result.error_code, message)?;
+                    let credentials = ScramMechanism::ALL.into_iter().filter_map(|mechanism| {
+                        let mut infos = result.credential_infos.iter();
+                        let info = infos.find(|info| info.mechanism == mechanism as i8)?;
+                        Some((mechanism, info.iterations))
+                    });
+                    users.insert(result.user.to_string(), credentials.collect());
+                }
+                Ok(users)
+            })
+            .await
         })
-        .await
     }
 
     /// Creates or replaces one credential of a user. Kafka allows only one per user and request.
-    pub async fn set_credential(
-        &self,
-        user: &str,
+    pub fn set_credential<'a>(
+        &'a self,
+        user: &'a str,
         mechanism: ScramMechanism,
-        password: &Secret,
+        password: &'a Secret,
         iterations: NonZeroU32,
-    ) -> Result<(), ClientError> {
-        let salt = scram::random_text();
-        let upsertion = ScramCredentialUpsertion {
-            name: user.into(),
-            mechanism: mechanism as i8,
-            iterations: i32::try_from(iterations.get()).unwrap_or(i32::MAX),
-            salted_password: mechanism.salt(password, salt.as_bytes(), iterations).into(),
-            salt: salt.into(),
-        };
-        let request = m::AlterUserScramCredentialsRequest {
-            deletions: Vec::new(),
-            upsertions: vec![upsertion],
-        };
-        self.alter_credential(user, &request).await
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let salt = scram::random_text();
+            let upsertion = ScramCredentialUpsertion {
+                name: user.into(),
+                mechanism: mechanism as i8,
+                iterations: i32::try_from(iterations.get()).unwrap_or(i32::MAX),
+                salted_password: mechanism.salt(password, salt.as_bytes(), iterations).into(),
+                salt: salt.into(),
+            };
+            let request = m::AlterUserScramCredentialsRequest {
+                deletions: Vec::new(),
+                upsertions: vec![upsertion],
+            };
+            self.alter_credential(user, &request).await
+        })
     }
 
     /// Deletes one credential of a user.
-    pub async fn delete_credential(
-        &self,
-        user: &str,
+    pub fn delete_credential<'a>(
+        &'a self,
+        user: &'a str,
         mechanism: ScramMechanism,
-    ) -> Result<(), ClientError> {
-        let request = m::AlterUserScramCredentialsRequest {
-            deletions: vec![ScramCredentialDeletion {
-                name: user.into(),
-                mechanism: mechanism as i8,
-            }],
-            upsertions: Vec::new(),
-        };
-        self.alter_credential(user, &request).await
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = m::AlterUserScramCredentialsRequest {
+                deletions: vec![ScramCredentialDeletion {
+                    name: user.into(),
+                    mechanism: mechanism as i8,
+                }],
+                upsertions: Vec::new(),
+            };
+            self.alter_credential(user, &request).await
+        })
     }
 
     async fn alter_credential(
@@ -122,75 +129,89 @@ impl Client {
     }
 
     /// Creates a token for `owner`, or for the client's own principal.
-    pub async fn create_token(
-        &self,
-        owner: Option<&Principal>,
-        renewers: &[Principal],
+    pub fn create_token<'a>(
+        &'a self,
+        owner: Option<&'a Principal>,
+        renewers: &'a [Principal],
         lifetime_max: Option<Duration>,
-    ) -> Result<DelegationToken, ClientError> {
-        let renewer = |principal: &Principal| CreatableRenewers {
-            principal_type: principal.principal_type().into(),
-            principal_name: principal.name().into(),
-        };
-        let mut request = m::CreateDelegationTokenRequest {
-            renewers: renewers.iter().map(renewer).collect(),
-            max_lifetime_ms: millis(lifetime_max),
-            ..Default::default()
-        };
-        if let Some(owner) = owner {
-            request.owner_principal_type = Some(owner.principal_type().into());
-            request.owner_principal_name = Some(owner.name().into());
-        }
-        self.try_any(&request, |response| {
-            ClientError::check(ApiKey::CreateDelegationToken, "", response.error_code, None)?;
-            Ok(DelegationToken {
-                id: response.token_id.to_string(),
-                hmac: Secret::new(&BASE64.encode(&response.hmac)),
-                owner: format!("{}:{}", response.principal_type, response.principal_name),
-                renewers: renewers.iter().map(ToString::to_string).collect(),
-                expires: Timestamp::from_millis(response.expiry_timestamp_ms),
-                expires_max: Timestamp::from_millis(response.max_timestamp_ms),
+    ) -> BoxFuture<'a, Result<DelegationToken, ClientError>> {
+        Box::pin(async move {
+            let renewer = |principal: &Principal| CreatableRenewers {
+                principal_type: principal.principal_type().into(),
+                principal_name: principal.name().into(),
+            };
+            let mut request = m::CreateDelegationTokenRequest {
+                renewers: renewers.iter().map(renewer).collect(),
+                max_lifetime_ms: millis(lifetime_max),
+                ..Default::default()
+            };
+            if let Some(owner) = owner {
+                request.owner_principal_type = Some(owner.principal_type().into());
+                request.owner_principal_name = Some(owner.name().into());
+            }
+            self.try_any(&request, |response| {
+                ClientError::check(ApiKey::CreateDelegationToken, "", response.error_code, None)?;
+                Ok(DelegationToken {
+                    id: response.token_id.to_string(),
+                    hmac: Secret::new(&BASE64.encode(&response.hmac)),
+                    owner: format!("{}:{}", response.principal_type, response.principal_name),
+                    renewers: renewers.iter().map(ToString::to_string).collect(),
+                    expires: Timestamp::from_millis(response.expiry_timestamp_ms),
+                    expires_max: Timestamp::from_millis(response.max_timestamp_ms),
+                })
             })
+            .await
         })
-        .await
     }
 
     /// The tokens that the client's principal may describe.
-    pub async fn tokens(&self) -> Result<Vec<DelegationToken>, ClientError> {
-        let api = ApiKey::DescribeDelegationToken;
-        let request = m::DescribeDelegationTokenRequest { owners: None };
-        self.try_any(&request, |response| {
-            ClientError::check(api, "", response.error_code, None)?;
-            Ok(response.tokens.iter().map(described).collect())
+    pub fn tokens(&self) -> BoxFuture<'_, Result<Vec<DelegationToken>, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::DescribeDelegationToken;
+            let request = m::DescribeDelegationTokenRequest { owners: None };
+            self.try_any(&request, |response| {
+                ClientError::check(api, "", response.error_code, None)?;
+                Ok(response.tokens.iter().map(described).collect())
+            })
+            .await
         })
-        .await
     }
 
     /// Extends a token by the broker's `delegation.token.expiry.time.ms`; returns its new expiry.
-    pub async fn renew_token(&self, token: &DelegationToken) -> Result<Timestamp, ClientError> {
-        let api = ApiKey::RenewDelegationToken;
-        let request = m::RenewDelegationTokenRequest {
-            hmac: hmac_bytes(token),
-            renew_period_ms: millis(None),
-        };
-        self.try_any(&request, |response| {
-            ClientError::check(api, &token.id, response.error_code, None)?;
-            Ok(Timestamp::from_millis(response.expiry_timestamp_ms))
+    pub fn renew_token<'a>(
+        &'a self,
+        token: &'a DelegationToken,
+    ) -> BoxFuture<'a, Result<Timestamp, ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::RenewDelegationToken;
+            let request = m::RenewDelegationTokenRequest {
+                hmac: hmac_bytes(token),
+                renew_period_ms: millis(None),
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(api, &token.id, response.error_code, None)?;
+                Ok(Timestamp::from_millis(response.expiry_timestamp_ms))
+            })
+            .await
         })
-        .await
     }
 
     /// Expires a token at once.
-    pub async fn expire_token(&self, token: &DelegationToken) -> Result<(), ClientError> {
-        let api = ApiKey::ExpireDelegationToken;
-        let request = m::ExpireDelegationTokenRequest {
-            hmac: hmac_bytes(token),
-            expiry_time_period_ms: millis(None),
-        };
-        self.try_any(&request, |response| {
-            ClientError::check(api, &token.id, response.error_code, None)
+    pub fn expire_token<'a>(
+        &'a self,
+        token: &'a DelegationToken,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let api = ApiKey::ExpireDelegationToken;
+            let request = m::ExpireDelegationTokenRequest {
+                hmac: hmac_bytes(token),
+                expiry_time_period_ms: millis(None),
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(api, &token.id, response.error_code, None)
+            })
+            .await
         })
-        .await
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 
+use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::SaslHandshakeRequest;
 use chronik_types::ErrorCode;
@@ -15,25 +16,29 @@ use crate::{ClientError, SecurityError};
 impl ClientError {
     /// For the failure of a first request: replaces it with [`ClientError::Security`] if the listener's
     /// security protocol differs from that of `options`.
-    pub async fn diagnose(self, options: &ConnectionOptions) -> Self {
-        let mut options = options.clone();
-        options.request_timeout = options.request_timeout.min(options.connect_timeout);
-        let has_sasl = options.security.sasl.take().is_some();
-        let (addr, found) = match &self {
-            Self::Closed { addr, .. } if !has_sasl => (addr, required_login(addr, options).await),
-            Self::Connect {
-                addr,
-                kind: ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset,
-                ..
-            } if options.security.tls.is_some() => {
-                options.security.tls = None;
-                let is_plaintext = open(addr, options).await.is_some();
-                (addr, is_plaintext.then_some(SecurityError::TlsNotEnabled))
-            }
-            _ => return self,
-        };
-        let addr = addr.clone();
-        found.map_or(self, |error| Self::Security { addr, error })
+    pub fn diagnose(self, options: &ConnectionOptions) -> BoxFuture<'_, Self> {
+        Box::pin(async move {
+            let mut options = options.clone();
+            options.request_timeout = options.request_timeout.min(options.connect_timeout);
+            let has_sasl = options.security.sasl.take().is_some();
+            let (addr, found) = match &self {
+                Self::Closed { addr, .. } if !has_sasl => {
+                    (addr, required_login(addr, options).await)
+                }
+                Self::Connect {
+                    addr,
+                    kind: ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset,
+                    ..
+                } if options.security.tls.is_some() => {
+                    options.security.tls = None;
+                    let is_plaintext = open(addr, options).await.is_some();
+                    (addr, is_plaintext.then_some(SecurityError::TlsNotEnabled))
+                }
+                _ => return self,
+            };
+            let addr = addr.clone();
+            found.map_or(self, |error| Self::Security { addr, error })
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use bytes::Bytes;
+use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_protocol::generated::{FetchRequest, FetchResponse};
@@ -51,65 +52,67 @@ pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
 
 impl Fetcher {
     /// Sends a fetch to every node that leads something we need and is not busy with one.
-    pub(super) async fn launch(&mut self) -> Result<(), ClientError> {
-        let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
-        let hungry = self.cursors.iter().filter(|(_, cursor)| cursor.is_hungry());
-        for (key, _) in hungry {
-            let leader = match self.client.leader(&key.0, key.1).await {
-                Ok(leader) => leader,
-                // The others are read meanwhile.
-                Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,
-                Err(error) => return Err(error),
-            };
-            let busy = self.flights.iter().any(|flight| flight.addr == leader.addr);
-            if !busy {
-                let asked = nodes.entry(leader.addr.clone()).or_default();
-                asked.push((key.clone(), leader));
+    pub(super) fn launch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
+            let hungry = self.cursors.iter().filter(|(_, cursor)| cursor.is_hungry());
+            for (key, _) in hungry {
+                let leader = match self.client.leader(&key.0, key.1).await {
+                    Ok(leader) => leader,
+                    // The others are read meanwhile.
+                    Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,
+                    Err(error) => return Err(error),
+                };
+                let busy = self.flights.iter().any(|flight| flight.addr == leader.addr);
+                if !busy {
+                    let asked = nodes.entry(leader.addr.clone()).or_default();
+                    asked.push((key.clone(), leader));
+                }
             }
-        }
-        for (addr, asked) in nodes {
-            let connection = match self.pool.get(&addr).await {
-                Ok(connection) => connection,
-                Err(error @ ClientError::Security { .. }) => return Err(error),
-                // The others are read meanwhile. The metadata must be refreshed, or a stopped
-                // broker would remain the leader for as long as their fetches succeed.
-                Err(_) if !self.flights.is_empty() => {
-                    let topics: BTreeSet<_> = asked.iter().map(|(key, _)| &key.0).collect();
-                    for topic in topics {
-                        self.client.doubt(topic);
+            for (addr, asked) in nodes {
+                let connection = match self.pool.get(&addr).await {
+                    Ok(connection) => connection,
+                    Err(error @ ClientError::Security { .. }) => return Err(error),
+                    // The others are read meanwhile. The metadata must be refreshed, or a stopped
+                    // broker would remain the leader for as long as their fetches succeed.
+                    Err(_) if !self.flights.is_empty() => {
+                        let topics: BTreeSet<_> = asked.iter().map(|(key, _)| &key.0).collect();
+                        for topic in topics {
+                            self.client.doubt(topic);
+                        }
+                        continue;
                     }
-                    continue;
+                    Err(error) => return Err(error),
+                };
+                let names_only = asked.iter().any(|(_, leader)| leader.topic_id.is_none());
+                let max = if names_only {
+                    LAST_WITH_NAMES
+                } else {
+                    i16::MAX
+                };
+                let version = connection.pick_at_most(ApiKey::Fetch, max)?;
+                let request = self.request(&asked);
+                let answer = Box::pin(connection.send(&request, version));
+                let keys: Vec<_> = asked
+                    .into_iter()
+                    .map(|(key, leader)| (key, leader.topic_id))
+                    .collect();
+                for (key, _) in &keys {
+                    if let Some(cursor) = self.cursors.get_mut(key) {
+                        cursor.in_flight = true;
+                    }
                 }
-                Err(error) => return Err(error),
-            };
-            let names_only = asked.iter().any(|(_, leader)| leader.topic_id.is_none());
-            let max = if names_only {
-                LAST_WITH_NAMES
-            } else {
-                i16::MAX
-            };
-            let version = connection.pick_at_most(ApiKey::Fetch, max)?;
-            let request = self.request(&asked);
-            let answer = Box::pin(connection.send(&request, version));
-            let keys: Vec<_> = asked
-                .into_iter()
-                .map(|(key, leader)| (key, leader.topic_id))
-                .collect();
-            for (key, _) in &keys {
-                if let Some(cursor) = self.cursors.get_mut(key) {
-                    cursor.in_flight = true;
-                }
+                self.flights.push(Flight { addr, keys, answer });
             }
-            self.flights.push(Flight { addr, keys, answer });
-        }
-        if self.flights.is_empty() {
-            // Every cursor is done, under way or hungry, and the hungry ones were sent for.
-            return Err(ClientError::Incomplete {
-                api: ApiKey::Fetch,
-                subject: "any requested partition".into(),
-            });
-        }
-        Ok(())
+            if self.flights.is_empty() {
+                // Every cursor is done, under way or hungry, and the hungry ones were sent for.
+                return Err(ClientError::Incomplete {
+                    api: ApiKey::Fetch,
+                    subject: "any requested partition".into(),
+                });
+            }
+            Ok(())
+        })
     }
 
     fn request(&self, asked: &[(Key, Leader)]) -> FetchRequest {
