@@ -155,7 +155,7 @@ impl Signals {
             SignalKind::hangup(),
         ] {
             let (mut signal, count) = (os::signals(kind)?, count.clone());
-            tokio::spawn(async move {
+            chronik_io::task::spawn(async move {
                 while signal.recv().await.is_some() {
                     count.send_modify(|count| *count += 1);
                 }

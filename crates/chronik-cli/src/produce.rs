@@ -245,7 +245,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let (failed, mut has_failed) = watch::channel(false);
     let is_failed = has_failed.clone();
     let (collected, deliveries) = mpsc::unbounded_channel();
-    let collector = tokio::spawn(collect(deliveries, limit, failed));
+    let collector = chronik_io::task::spawn(collect(deliveries, limit, failed));
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),

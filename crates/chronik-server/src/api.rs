@@ -462,27 +462,8 @@ fn call<H: Handler>(
     limits: Limits,
 ) -> BoxFuture<'static, Result<PendingAnswer, Refused>> {
     Box::pin(async move {
-        let mut responder = Responder {
-            quota: context.quota.clone(),
-            throttle: Duration::ZERO,
-            node: Arc::clone(&context.node),
-            _memory: Arc::clone(&context.memory),
-            correlation_id: frame.correlation_id,
-            version: frame.version,
-            started: context.node.env.clock.now(),
-        };
+        let mut responder = Responder::begin(&context);
         let api_key = frame.api_key;
-        if let Some(activity) = &context.connection.activity {
-            activity.record(&ClientRequest {
-                api_key,
-                version: context.version,
-                bytes: context.body_bytes,
-                at: responder.started,
-                principal: &context.principal,
-                client_id: context.client_id.as_deref().unwrap_or_default(),
-                software: context.connection.software.get(),
-            });
-        }
         let quota = responder.quota.as_deref();
         let muted = quota.map(|_| Arc::clone(&context.connection));
         let decoded = RequestQuota::timed(quota, || frame.decode::<H::Request>(limits));
@@ -529,6 +510,31 @@ struct Responder {
 }
 
 impl Responder {
+    /// Starts the request's clock, and records it as its client's activity.
+    fn begin(context: &Context) -> Self {
+        let started = context.node.env.clock.now();
+        if let Some(activity) = &context.connection.activity {
+            activity.record(&ClientRequest {
+                api_key: context.api_key,
+                version: context.version,
+                bytes: context.body_bytes,
+                at: started,
+                principal: &context.principal,
+                client_id: context.client_id.as_deref().unwrap_or_default(),
+                software: context.connection.software.get(),
+            });
+        }
+        Self {
+            quota: context.quota.clone(),
+            throttle: Duration::ZERO,
+            node: Arc::clone(&context.node),
+            _memory: Arc::clone(&context.memory),
+            correlation_id: context.correlation_id,
+            version: context.version,
+            started,
+        }
+    }
+
     /// Accounts for the request, encodes the response and releases the request's memory. Every
     /// response passes here, also a denial.
     fn respond<R: Response + ThrottleTime>(
@@ -546,12 +552,16 @@ impl Responder {
         } else {
             Ok(Answer::Nothing)
         };
+        self.finish(R::KEY);
+        answer
+    }
+
+    fn finish(self, api_key: ApiKey) {
         if let Some(quota) = &self.quota {
             // The time for encoding counts against the client's next request.
             quota.record_thread_time();
         }
-        self.count(R::KEY);
-        answer
+        self.count(api_key);
     }
 
     fn count(&self, api_key: ApiKey) {
@@ -577,10 +587,17 @@ fn encode<R: Response>(
         Some(frame) => frame.map(|rope| (rope, Vec::new())),
         None => encode_response_around(correlation_id, version, &response, gaps.collect()),
     };
-    let (rope, behind) = encoded.map_err(|error| Refused::Unencodable {
-        api_key: R::KEY,
-        error,
-    })?;
+    reply(R::KEY, encoded, regions, held)
+}
+
+/// The part of [`encode`] that is the same for every API, and so is compiled once.
+fn reply(
+    api_key: ApiKey,
+    encoded: Result<(Rope, Vec<Rope>), EncodeError>,
+    regions: Vec<Option<FileRegion>>,
+    held: Option<Reservation>,
+) -> Result<Answer, Refused> {
+    let (rope, behind) = encoded.map_err(|error| Refused::Unencodable { api_key, error })?;
     let regions = regions.into_iter().flatten().zip(behind).collect();
     let reply = Reply { rope, regions };
     Ok(Answer::Reply { reply, held })

@@ -185,7 +185,9 @@ impl Broker {
         // In a task of its own: others wait for it too, and a connection that writes leaves its next request
         // alone meanwhile.
         let caught_up =
-            tokio::spawn(async move { node.read_barrier.join(node.apply_committed()).await });
+            chronik_io::task::spawn(
+                async move { node.read_barrier.join(node.apply_committed()).await },
+            );
         // Whatever became of it, the request is answered by what is known then.
         caught_up.await.unwrap_or(false)
     }

@@ -215,7 +215,7 @@ impl Member {
         Self {
             assignment,
             stop,
-            task: tokio::spawn(session.run()),
+            task: chronik_io::task::spawn(session.run()),
         }
     }
 

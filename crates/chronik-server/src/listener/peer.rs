@@ -157,7 +157,7 @@ async fn serve(
     services.peers.note_ended(peer.member.node_id);
     if channel == Channel::Heartbeat {
         let raft = services.raft.clone();
-        tokio::spawn(async move { raft.leader_lost(peer.member).await });
+        chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
     }
     if channel == Channel::Control && services.raft.leadership().borrow().is_local {
         services.sessions.suspect(peer.member.node_id);
@@ -315,7 +315,8 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::Form) => {
             // What is accepted is accepted whole, whether anybody still waits for it or not.
             let (formation, body) = (services.formation.clone(), request.body.clone());
-            let accepted = tokio::spawn(async move { formation.answer_form(&body).await });
+            let accepted =
+                chronik_io::task::spawn(async move { formation.answer_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
         }
         // Two clusters may have the same secret, and an address may have changed hands.

@@ -66,7 +66,7 @@ const fn silence_max(channel: Channel) -> Duration {
 /// Connects when polled first; ends with the connection.
 pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Channel) -> Outbox {
     let (outbox, inbox) = mpsc::channel(OUTBOX);
-    tokio::spawn(async move {
+    chronik_io::task::spawn(async move {
         let mut inbox = inbox;
         match connect(&caller, node, &address, channel).await {
             Ok(stream) => {
@@ -140,7 +140,7 @@ async fn carry(
     let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
     let silence_max = silence_max(channel);
     let pending = Pending::default();
-    let mut reading = tokio::spawn(read_answers(reader, Arc::clone(&pending), fenced));
+    let mut reading = chronik_io::task::spawn(read_answers(reader, Arc::clone(&pending), fenced));
     let (mut correlation, mut seen) = (0_u32, None);
     let mut look = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two looks must not follow each other at once.

@@ -26,7 +26,7 @@ pub(crate) async fn probe_suspects(node: Arc<Broker>, sessions: Arc<BrokerSessio
         for suspect in sessions.suspects().await {
             if suspect != node.config.node_id {
                 let (node, sessions) = (Arc::clone(&node), Arc::clone(&sessions));
-                tokio::spawn(async move { probe(&node, &sessions, suspect).await });
+                chronik_io::task::spawn(async move { probe(&node, &sessions, suspect).await });
             }
         }
     }

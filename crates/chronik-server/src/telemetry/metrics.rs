@@ -158,12 +158,17 @@ impl Metrics {
         let (api, mut has_error) = (R::KEY.name(), false);
         response.visit_errors(&mut |code| {
             if code != ErrorCode::None.code() {
-                let error = ErrorCode::from_code(code).map_or("unknown", ErrorCode::name);
-                self.errors.get_or_create(&Error { api, error }).inc();
+                self.count_error(api, code);
                 has_error = true;
             }
         });
         has_error
+    }
+
+    #[cold]
+    fn count_error(&self, api: &'static str, code: i16) {
+        let error = ErrorCode::from_code(code).map_or("unknown", ErrorCode::name);
+        self.errors.get_or_create(&Error { api, error }).inc();
     }
 
     pub(crate) fn authorization_denied(&self, api: &'static str) {

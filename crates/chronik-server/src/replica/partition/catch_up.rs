@@ -72,7 +72,7 @@ impl Partition {
         };
         let now = self.replication.clock.now();
         if state.backlog_sync.on_append(now, records) {
-            tokio::spawn(Arc::clone(self).sync_backlog());
+            chronik_io::task::spawn(Arc::clone(self).sync_backlog());
         }
     }
 
@@ -83,7 +83,7 @@ impl Partition {
             && self.log.durability() == Durability::QuorumMemory
             && self.log.size_bytes() > 0;
         if state.backlog_sync.on_restart(may_have_backlog) {
-            tokio::spawn(Arc::clone(self).sync_backlog());
+            chronik_io::task::spawn(Arc::clone(self).sync_backlog());
         }
     }
 

@@ -263,7 +263,7 @@ impl Partition {
             // Before readers are woken: what lies below was never compared (I2). A failure is told below.
             let _ = self.log.begin_log_start(progress.log_start);
             // Who deleted the records may be waiting until that is durable on all replicas.
-            tokio::spawn(async move {
+            chronik_io::task::spawn(async move {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {
                         if let Some(source) = source {
@@ -293,7 +293,7 @@ impl Partition {
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
         let partition = Arc::clone(self);
-        tokio::spawn(async move {
+        chronik_io::task::spawn(async move {
             let done = match change {
                 Change::Truncate(to) => {
                     tracing::info!(event = "truncating", partition = %partition.name(), %to, "truncating the log to where it diverges from the leader's");

@@ -170,7 +170,7 @@ impl ConnectionGate {
     /// Closes the socket after the throttle time, which slows down a client that retries at once.
     fn hold<S: Send + 'static>(&self, socket: S, throttle: Duration) {
         if let Ok(slot) = Arc::clone(&self.held).try_acquire_owned() {
-            tokio::spawn(async move {
+            chronik_io::task::spawn(async move {
                 tokio::time::sleep(throttle).await;
                 drop((socket, slot));
             });

@@ -138,17 +138,26 @@ impl RequestQuota {
 
     /// Runs `work`, and adds its duration to the request's thread time.
     pub(crate) fn timed<T>(quota: Option<&Self>, work: impl FnOnce() -> T) -> T {
-        let is_limited =
-            |quota: &&Self| quota.limits[QuotaKey::RequestPercentage as usize].is_some();
-        let timer = quota.filter(is_limited);
-        let timer = timer.map(|quota| (quota, quota.quotas.clock.now()));
+        let started = quota.and_then(Self::start_timer);
         // One call, because `work` is inlined at each.
         let result = work();
-        if let Some((quota, started)) = timer {
-            let elapsed = quota.quotas.clock.now().since(started);
-            quota.state.lock().thread_time += elapsed;
+        if let Some((quota, started)) = quota.zip(started) {
+            quota.add_thread_time(started);
         }
         result
+    }
+
+    /// The time now, if `request_percentage` applies. Not inlined into each of the many handlers.
+    #[inline(never)]
+    fn start_timer(&self) -> Option<Instant> {
+        let limit = &self.limits[QuotaKey::RequestPercentage as usize];
+        limit.is_some().then(|| self.quotas.clock.now())
+    }
+
+    #[inline(never)]
+    fn add_thread_time(&self, started: Instant) {
+        let elapsed = self.quotas.clock.now().since(started);
+        self.state.lock().thread_time += elapsed;
     }
 
     /// Frees the request of `request_percentage`.
