@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn the_page_of_invariants_has_a_row_for_each_case() {
-        let page = include_str!("../../../docs/invariants.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/invariants.md");
+        let page = std::fs::read_to_string(path).unwrap();
         for case in CASES {
             let (name, scenario, seeds) = (case.name, case.scenario.name(), case.seeds);
             let start = format!("| `{name}` | {scenario} | {seeds} |");

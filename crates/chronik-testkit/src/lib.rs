@@ -8,6 +8,7 @@
 
 #[cfg(feature = "launcher")]
 mod cluster;
+mod docs;
 mod error;
 pub mod http;
 #[cfg(feature = "launcher")]
@@ -23,6 +24,7 @@ mod ports;
 pub mod process;
 pub mod stats;
 
+pub use docs::repository_file;
 pub use error::Error;
 pub use metrics::{Metrics, Sample};
 #[cfg(feature = "launcher")]

@@ -78,6 +78,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
         if file.is_rust() {
             check.opens_with_its_doc();
             check.is_not_too_long();
+            check.includes_no_page();
         }
         if file.path.ends_with(".md") {
             check.has_one_title();
@@ -222,6 +223,15 @@ impl Check<'_> {
         if lines > LINES_MAX && !self.file.is_generated() {
             self.find(0, format!("{lines} lines, at most {LINES_MAX}: split it"));
         }
+    }
+
+    fn includes_no_page(&mut self) {
+        let includes = |line: &str| line.contains("include_str!(\"") && line.contains(".md\")");
+        self.find_lines(
+            &self.file.text,
+            includes,
+            "read the page at run time (chronik_testkit::repository_file): an edit to it must compile nothing",
+        );
     }
 
     fn has_one_title(&mut self) {

@@ -35,6 +35,13 @@ fn a_rust_file_opens_with_its_doc() {
 }
 
 #[test]
+fn a_page_is_not_compiled_into_a_test() {
+    let include = |path| format!("//! A.\nconst A: &str = include_str!({path:?});\n");
+    says(LOG, &include("../docs/a.md"), "at run time");
+    silent(LOG, &include("a.tsv"));
+}
+
+#[test]
 fn unfinished_words_fail_in_crates() {
     for word in ["FIXME", "XXX", "TODO", "CRITICAL", "Phase 2", "\u{1F680}"] {
         assert_eq!(

@@ -213,7 +213,7 @@ fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
 
 #[test]
 fn the_file_of_the_page_about_a_service_is_a_good_one() {
-    let page = include_str!("../../../../docs/operations.md");
+    let page = chronik_testkit::repository_file("docs/operations.md");
     let (_, rest) = page.split_once("```toml\n").unwrap();
     let (text, _) = rest.split_once("```").unwrap();
     let dir = data_dir();

@@ -196,8 +196,9 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -
         broker transaction.state.log.min.isr: INT 2 read-only -, here INT null read-only -"#]]
     .assert_eq(&differences.join("\n"));
-    let page = include_str!("../../../../docs/compatibility.md");
-    let rows = include_str!("../../../../docs/configurations.md").lines();
+    let page = chronik_testkit::repository_file("docs/compatibility.md");
+    let rows = chronik_testkit::repository_file("docs/configurations.md");
+    let rows = rows.lines();
     for line in &differences {
         let name = line.split([' ', ':']).nth(1).unwrap();
         assert!(page.contains(&format!("`{name}`")), "{line}");

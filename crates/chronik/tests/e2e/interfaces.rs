@@ -156,7 +156,7 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
 /// `cargo xtask tidy` holds the page equal to the code.
 #[test]
 fn every_log_event_keeps_its_name_and_fields() {
-    let page = include_str!("../../../../docs/log-events.md");
+    let page = chronik_testkit::repository_file("docs/log-events.md");
     for (event, fields) in section("log events") {
         let mut rows = page.lines();
         let row = rows.find(|row| row.starts_with(&format!("| `{event}` |")));

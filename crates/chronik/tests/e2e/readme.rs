@@ -6,8 +6,7 @@ use crate::node::{BINARY, Node, data_dir};
 
 #[test]
 fn readmes_commands_work_as_written() {
-    let readme =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).unwrap();
+    let readme = chronik_testkit::repository_file("README.md");
     let is_command = |line: &&str| line.starts_with("chronik ") || line.contains("| chronik ");
     let commands = readme.lines().filter(is_command);
     let commands: Vec<&str> = commands.filter(|line| !line.contains(" start")).collect();

@@ -2,14 +2,16 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
+use chronik_testkit::repository_file;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::node::{Reserved, data_dir};
 
-const PAGE: &str = include_str!("../../../../../docs/cluster.md");
-const SCALING: &str = include_str!("../../../../../docs/scaling.md");
-const SECURITY: &str = include_str!("../../../../../docs/security.md");
+static PAGE: LazyLock<String> = LazyLock::new(|| repository_file("docs/cluster.md"));
+static SCALING: LazyLock<String> = LazyLock::new(|| repository_file("docs/scaling.md"));
+static SECURITY: LazyLock<String> = LazyLock::new(|| repository_file("docs/security.md"));
 
 /// All blocks in one language, one after the other.
 fn blocks(page: &str, language: &str) -> String {
@@ -38,13 +40,13 @@ impl Drop for Group {
 
 #[test]
 fn the_commands_about_a_cluster_work_as_written() {
-    let said = run(blocks(PAGE, "sh"));
+    let said = run(blocks(&PAGE, "sh"));
     assert_eq!(said.matches(": healthy").count(), 6, "{said}");
 }
 
 #[test]
 fn the_commands_about_scaling_work_as_written() {
-    let said = run(blocks(SCALING, "sh"));
+    let said = run(blocks(&SCALING, "sh"));
     for text in [
         "\nnode 1 can be restarted\n",
         "\nnode 1 is removed\n",
@@ -59,8 +61,8 @@ fn the_commands_about_scaling_work_as_written() {
 #[test]
 fn the_commands_about_a_lost_majority_work_as_written() {
     let (start, _) = PAGE.split_once("### Try a rolling restart").unwrap();
-    let recovery = include_str!("../../../../../docs/recovery.md");
-    let said = run(blocks(start, "sh") + &blocks(recovery, "sh"));
+    let recovery = repository_file("docs/recovery.md");
+    let said = run(blocks(start, "sh") + &blocks(&recovery, "sh"));
     for text in [
         "dry run: nothing",
         "\nfirst order\n",
@@ -162,7 +164,7 @@ fn the_file_about_a_cluster_is_a_good_one() {
     let dir = data_dir();
     std::fs::write(dir.path().join("secret"), "of a test, and long enough").unwrap();
     let file = dir.path().join("chronik.toml");
-    let text = blocks(PAGE, "toml").replace("/etc/chronik", dir.path().to_str().unwrap());
+    let text = blocks(&PAGE, "toml").replace("/etc/chronik", dir.path().to_str().unwrap());
     std::fs::write(&file, text).unwrap();
     for node in ["1", "2", "3"] {
         let check = Command::new(env!("CARGO_BIN_EXE_chronik"))
