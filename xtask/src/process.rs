@@ -54,7 +54,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 /// The cargo that runs us.
 pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command(cargo_program());
-    command.args(args);
+    command.args(args).envs(cargo_variables());
     command
 }
 
@@ -62,7 +62,13 @@ pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
 pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command("nice");
     command.args(["-n", "19"]).arg(cargo_program()).args(args);
+    command.envs(cargo_variables());
     command
+}
+
+/// CI builds from nothing, where writing incremental caches only costs time.
+fn cargo_variables() -> Option<(&'static str, &'static str)> {
+    in_ci().then_some(("CARGO_INCREMENTAL", "0"))
 }
 
 fn cargo_program() -> OsString {

@@ -7,10 +7,11 @@
 //!
 //! Writes nothing outside `target/`; `cargo xtask fix` is the command that edits.
 
+mod changed;
 mod stages;
 
 use crate::process::{create_dir, tail, target};
-use stages::{Run, STAGES, Stage};
+use stages::{QUICK, Run, STAGES, Stage};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
@@ -80,6 +81,12 @@ pub(crate) struct Args {
     /// Add the long stages, and run every client test against a single node too
     #[arg(long)]
     full: bool,
+    /// For the time between two edits: rustfmt, tidy, clippy, the tests of changed crates, a few seeds
+    #[arg(long, conflicts_with_all = ["full", "against_kafka"])]
+    quick: bool,
+    /// Test the crates that differ from this commit [default: HEAD, or HEAD~ in a clean checkout]
+    #[arg(long, value_name = "COMMIT", requires = "quick")]
+    since: Option<String>,
     /// Print the stages and run none
     #[arg(long)]
     list: bool,
@@ -89,14 +96,15 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> ExitCode {
+    let stages = if args.quick { QUICK } else { STAGES };
     if args.list {
-        for stage in STAGES {
+        for stage in stages {
             let when = if stage.is_long { " (--full)" } else { "" };
             println!("{:8} {}{when}", stage.name, stage.about);
         }
         return ExitCode::SUCCESS;
     }
-    let known = |name: &&String| STAGES.iter().all(|stage| stage.name != name.as_str());
+    let known = |name: &&String| stages.iter().all(|stage| stage.name != name.as_str());
     if let Some(unknown) = args.only.iter().find(known) {
         eprintln!("no stage {unknown}; `cargo xtask verify --list` names them");
         return ExitCode::from(2);
@@ -106,7 +114,7 @@ pub(crate) fn run(args: &Args) -> ExitCode {
         true => args.full || !stage.is_long,
         false => args.only.iter().any(|name| name == stage.name),
     };
-    let chosen: Vec<&Stage> = STAGES.iter().filter(is_chosen).collect();
+    let chosen: Vec<&Stage> = stages.iter().filter(is_chosen).collect();
     let results = run_in_order(&chosen, |stage| run_stage(stage, args));
     let (mut total, mut failed) = (Counts::default(), Vec::new());
     for (stage, (counts, result)) in chosen.iter().zip(results) {
@@ -168,6 +176,7 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
         deadline: Duration::from_secs(stage.minutes_max * 60),
         against_kafka: args.against_kafka,
         is_full: args.full,
+        since: args.since.clone(),
     };
     let _ = std::fs::remove_file(&log);
     let started = Instant::now();

@@ -23,6 +23,33 @@ pub(super) struct Stage {
     pub(super) run: fn(&Run) -> Result<(), String>,
 }
 
+const FMT: Stage = Stage {
+    name: "fmt",
+    about: "rustfmt has nothing to change",
+    after: &[],
+    is_long: false,
+    minutes_max: 5,
+    run: fmt,
+};
+
+const TIDY: Stage = Stage {
+    name: "tidy",
+    about: "the house rules that a machine can check",
+    after: &[],
+    is_long: false,
+    minutes_max: 2,
+    run: |run| tidy_logged(&run.log),
+};
+
+const CLIPPY: Stage = Stage {
+    name: "clippy",
+    about: "no warning in any target",
+    after: &["build", "test"],
+    is_long: false,
+    minutes_max: 25,
+    run: clippy,
+};
+
 /// Downloads overlap the builds. No compiler runs beside the process tests: they use session timeouts
 /// of two seconds, which a sync behind a compiler's writes can exceed. The simulation writes nothing,
 /// and takes the CPU time that they leave. Then the client suites run, and clippy fills
@@ -36,22 +63,8 @@ pub(super) const STAGES: &[Stage] = &[
         minutes_max: 15,
         run: |run| setup::run(&run.log, run.is_full && in_ci()),
     },
-    Stage {
-        name: "fmt",
-        about: "rustfmt has nothing to change",
-        after: &[],
-        is_long: false,
-        minutes_max: 5,
-        run: fmt,
-    },
-    Stage {
-        name: "tidy",
-        about: "the house rules that a machine can check",
-        after: &[],
-        is_long: false,
-        minutes_max: 2,
-        run: |run| tidy_logged(&run.log),
-    },
+    FMT,
+    TIDY,
     Stage {
         name: "codegen",
         about: "the generated protocol code is up to date",
@@ -140,14 +153,7 @@ pub(super) const STAGES: &[Stage] = &[
         minutes_max: 25,
         run: |run| sim(run, "--no-fail-fast"),
     },
-    Stage {
-        name: "clippy",
-        about: "no warning in any target",
-        after: &["build", "test"],
-        is_long: false,
-        minutes_max: 25,
-        run: clippy,
-    },
+    CLIPPY,
     Stage {
         name: "doc",
         about: "rustdoc without a warning",
@@ -250,16 +256,44 @@ pub(super) const STAGES: &[Stage] = &[
     },
 ];
 
+/// The stages of `--quick`. The simulator and clippy share a build folder, so they run in turn.
+pub(super) const QUICK: &[Stage] = &[
+    FMT,
+    TIDY,
+    Stage {
+        name: "test",
+        about: "the tests of the changed crates",
+        after: &[],
+        is_long: false,
+        minutes_max: 25,
+        run: super::changed::test,
+    },
+    Stage {
+        after: &[],
+        ..CLIPPY
+    },
+    Stage {
+        name: "seeds",
+        about: "two seeds of every simulation scenario",
+        after: &["clippy"],
+        is_long: false,
+        minutes_max: 25,
+        run: |run| simulator(run, &["--seeds", "1..2"]),
+    },
+];
+
 /// What a stage works with.
 pub(super) struct Run {
     pub(super) log: PathBuf,
     pub(super) deadline: Duration,
     pub(super) against_kafka: bool,
     pub(super) is_full: bool,
+    /// The commit that `--quick` compares with.
+    pub(super) since: Option<String>,
 }
 
 impl Run {
-    fn cargo(&self, mut command: Command) -> Result<(), String> {
+    pub(super) fn cargo(&self, mut command: Command) -> Result<(), String> {
         run_logged(&mut command, &self.log, self.deadline)
     }
 
@@ -272,7 +306,7 @@ impl Run {
     }
 }
 
-fn append(log: &Path, text: &str) -> Result<(), String> {
+pub(super) fn append(log: &Path, text: &str) -> Result<(), String> {
     let mut file = crate::process::open_log(log)?;
     writeln!(file, "{text}").map_err(|e| format!("cannot write {}: {e}", log.display()))
 }
@@ -377,7 +411,7 @@ fn browser(run: &Run) -> Result<(), String> {
 
 /// Property tests draw the same cases every time: what turns a change red must be the change. Run
 /// by hand, `cargo test` draws new ones.
-fn repeatable(mut command: Command) -> Command {
+pub(super) fn repeatable(mut command: Command) -> Command {
     command.env("PROPTEST_RNG_SEED", "1");
     command
 }
@@ -450,7 +484,7 @@ fn tidy_logged(log: &Path) -> Result<(), String> {
 }
 
 /// All failures, not only the first.
-fn all<const N: usize>(results: [Result<(), String>; N]) -> Result<(), String> {
+pub(super) fn all(results: impl IntoIterator<Item = Result<(), String>>) -> Result<(), String> {
     let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
     if failures.is_empty() {
         Ok(())
