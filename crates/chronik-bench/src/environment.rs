@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Acks, ClientError};
 use chronik_protocol::generated::{ApiVersionsRequest, ApiVersionsResponse};
-use chronik_types::ChronikVersion;
+use chronik_types::{ChronikVersion, CollectBTree};
 use chronik_verify::TemporaryTopic;
 
 use crate::report::{Broker, Machine, Settings};
@@ -51,7 +51,7 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
     let configs = configs
         .into_iter()
         .filter_map(|entry| Some((entry.name, entry.value?)));
-    let configs: BTreeMap<String, String> = configs.collect();
+    let configs: BTreeMap<String, String> = configs.collect_btree();
     Ok(Broker {
         version: versions.join(" and "),
         brokers: cluster.brokers.len(),
@@ -61,7 +61,7 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
         min_insync_replicas: configs
             .get("min.insync.replicas")
             .and_then(|text| text.parse().ok()),
-        topic_configs: topic.configs.iter().cloned().collect(),
+        topic_configs: topic.configs.iter().cloned().collect_btree(),
     })
 }
 

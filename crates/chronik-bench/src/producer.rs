@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use chronik_client::{ClientError, partition_for_key};
 use chronik_protocol::BatchError;
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 use chronik_verify::content;
 
 use self::partition::{Batch, Partition};
@@ -127,7 +127,7 @@ impl Producer {
         Produced {
             acknowledged: streams
                 .map(|(index, p)| ((index, self.writer), p.acknowledged))
-                .collect(),
+                .collect_btree(),
             end_offsets,
             retried_batches: self.retried_batches,
             unsent: schedule.unsent(),

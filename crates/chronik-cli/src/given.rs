@@ -18,6 +18,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use chronik_io::ExitCode;
 use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
+use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;
@@ -150,7 +151,7 @@ pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, St
     given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
     given.sort_by_key(|(.., source)| *source);
     let values = given.into_iter().map(|(name, value, _)| (name, value));
-    Ok(values.collect())
+    Ok(values.collect_btree())
 }
 
 fn read_file(path: Option<&str>) -> Result<ConfigFile, Failure> {

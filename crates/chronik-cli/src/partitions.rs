@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use chronik_client::{Client, ClientError, IfMissing, OffsetSpec};
-use chronik_types::{IsolationLevel, Offset, PartitionId};
+use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 
 use super::{Failure, cluster};
@@ -67,7 +67,7 @@ pub(crate) async fn bounds(
             start..ends.get(id).map_or(start, |end| start.max(*end)),
         )
     });
-    Ok(bounds.collect())
+    Ok(bounds.collect_btree())
 }
 
 /// The offsets that `spec` describes; partitions without such a record are left out.
@@ -83,5 +83,5 @@ pub(crate) async fn offsets(
     let found = listed.into_iter();
     Ok(found
         .filter_map(|(id, found)| Some((id, found?.offset)))
-        .collect())
+        .collect_btree())
 }

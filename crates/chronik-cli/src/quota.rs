@@ -1,6 +1,7 @@
 //! `chronik quota set|delete|list`: limits per user, client id and IP address.
 
 use chronik_client::{QuotaEntity, QuotaLimits};
+use chronik_types::CollectBTree;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
@@ -123,7 +124,7 @@ fn entity(args: &ArgMatches) -> QuotaEntity {
         let name = args.get_one::<String>(kind).cloned();
         (name.is_some() || args.get_flag(default)).then(|| (kind.to_owned(), name))
     });
-    parts.collect()
+    parts.collect_btree()
 }
 
 async fn set(args: &ArgMatches) -> Outcome {
@@ -131,7 +132,7 @@ async fn set(args: &ArgMatches) -> Outcome {
         .get_many::<(String, f64)>("LIMIT")
         .into_iter()
         .flatten();
-    let (entity, limits): (_, QuotaLimits) = (entity(args), limits.cloned().collect());
+    let (entity, limits): (_, QuotaLimits) = (entity(args), limits.cloned().collect_btree());
     let changes = limits
         .iter()
         .map(|(name, value)| (name.clone(), Some(*value)));

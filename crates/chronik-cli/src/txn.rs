@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{Client, DescribedTransaction, TransactionFilter};
-use chronik_types::{Offset, PartitionId, ProducerId, Timestamp};
+use chronik_types::{CollectBTree, Offset, PartitionId, ProducerId, Timestamp};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
@@ -178,7 +178,7 @@ async fn start_offsets(
             .find(|p| p.identity.id == described.producer.id);
         Some((key, own?.transaction_start?))
     });
-    starts.collect()
+    starts.collect_btree()
 }
 
 fn summary(described: &DescribedTransaction) -> String {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::{BatchError, BatchHeader, RecordHeader, RecordIter};
-use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId, Timestamp};
 
 use crate::ClientError;
 use crate::backoff::Retry;
@@ -418,7 +418,7 @@ async fn look_up(
     let listed = found.into_iter().chain(ends);
     Ok(listed
         .filter_map(|(partition, listed)| Some((partition, listed?.offset)))
-        .collect())
+        .collect_btree())
 }
 
 #[cfg(test)]

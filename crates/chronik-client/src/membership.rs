@@ -16,7 +16,7 @@ use chronik_io::task::BoxFuture;
 use chronik_protocol::{
     ApiKey, DecodeError, Decoder, Encoder, Limits, Message, decode_assignment, generated as m,
 };
-use chronik_types::{ErrorCode, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId};
 
 pub use self::assignor::Assignor;
 use crate::client::coordinator::{CoordinatorKey, coordinator_address};
@@ -67,7 +67,7 @@ impl Generation {
     /// The topics whose partitions this member must assign; empty unless it is the group leader.
     pub fn topics_to_assign(&self) -> BTreeSet<&str> {
         let topics = self.subscriptions.iter().flat_map(|(_, topics)| topics);
-        topics.map(String::as_str).collect()
+        topics.map(String::as_str).collect_btree()
     }
 }
 
@@ -230,7 +230,7 @@ impl Membership {
                 let ids = topic.partitions.iter();
                 ids.map(|id| (topic.topic.to_string(), PartitionId::new(*id)))
             });
-            Ok(partitions.collect())
+            Ok(partitions.collect_btree())
         })
     }
 
@@ -386,7 +386,7 @@ fn subscribed_topics(metadata: &Bytes) -> Result<BTreeSet<String>, DecodeError> 
     let _version: i16 = decoder.read()?;
     let subscription = m::ConsumerProtocolSubscription::decode(&mut decoder, 0)?;
     let topics = subscription.topics.iter();
-    Ok(topics.map(ToString::to_string).collect())
+    Ok(topics.map(ToString::to_string).collect_btree())
 }
 
 fn malformed(coordinator: &Connection, api: ApiKey, error: DecodeError) -> ClientError {

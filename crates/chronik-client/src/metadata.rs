@@ -9,7 +9,7 @@ use chronik_protocol::generated::MetadataResponse;
 use chronik_protocol::generated::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use chronik_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
+use chronik_types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 
 /// A cluster as far as it was asked about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Cluster {
                 };
                 (NodeId::new(broker.node_id), known)
             })
-            .collect();
+            .collect_btree();
         let mut failed = Vec::new();
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
@@ -107,7 +107,7 @@ impl Topic {
         Self {
             id: (!topic.topic_id.is_zero()).then(|| TopicId::new(topic.topic_id)),
             internal: topic.is_internal,
-            partitions: topic.partitions.iter().map(partition).collect(),
+            partitions: topic.partitions.iter().map(partition).collect_btree(),
         }
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
-use chronik_types::{ErrorCode, PartitionId, TransactionResult, TransactionVersion};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId, TransactionResult, TransactionVersion};
 
 use crate::producer::Transactional;
 use crate::{
@@ -170,7 +170,7 @@ impl TransactionalProducer {
             let new = partitions
                 .iter()
                 .filter(|key| !self.partitions.contains(key));
-            let mut new: BTreeSet<_> = new.cloned().collect();
+            let mut new: BTreeSet<_> = new.cloned().collect_btree();
             if new.is_empty() || self.protocol() == TransactionVersion::V2 {
                 return Ok(());
             }

@@ -16,7 +16,7 @@ use chronik_controller::acl::AclOperation;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{BatchError, Request};
-use chronik_types::{ErrorCode, NodeId, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -152,7 +152,7 @@ impl Cluster {
             let operations = operation_names(topic.topic_authorized_operations);
             Some((topic.name?.to_string(), operations))
         });
-        Ok(operations.collect())
+        Ok(operations.collect_btree())
     }
 
     /// Those of some topics that exist and that the user may describe.

@@ -27,8 +27,8 @@ mod voters;
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, ProducerId, TopicName,
-    Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, LogIndex, NodeId, ProducerId,
+    TopicName, Uuid,
 };
 use chronik_variants::BrokenVariant;
 
@@ -133,7 +133,7 @@ impl Controller {
     /// Who votes on the metadata log now. These count as known brokers before they register, and
     /// are not removed.
     pub fn set_voters(&mut self, voters: impl IntoIterator<Item = NodeId>) {
-        self.voters = voters.into_iter().collect();
+        self.voters = voters.into_iter().collect_btree();
     }
 
     const fn capacity<'a>(&self, image: &'a MetadataImage) -> Capacity<'a> {

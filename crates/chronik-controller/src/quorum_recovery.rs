@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{DirectoryId, LogIndex, NodeId, Timestamp};
+use chronik_types::{CollectBTree, DirectoryId, LogIndex, NodeId, Timestamp};
 
 use crate::codec::{DecodeError, Reader, Writer};
 
@@ -43,7 +43,7 @@ impl QuorumRecovery {
             lost_voters: r
                 .list(|r| Ok((r.node()?, DirectoryId::new(r.uuid()?))))?
                 .into_iter()
-                .collect(),
+                .collect_btree(),
         })
     }
 }

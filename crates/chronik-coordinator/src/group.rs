@@ -24,7 +24,7 @@ use chronik_protocol::generated::{
     SyncGroupResponse,
 };
 use chronik_protocol::{Decoder, Limits, Message, Str};
-use chronik_types::{ErrorCode, Instant, Timestamp};
+use chronik_types::{CollectBTree, ErrorCode, Instant, Timestamp};
 
 use crate::deadlines::Kind;
 use crate::member::{MEMBER_EXTRA, Member, Parked, truncated};
@@ -264,7 +264,7 @@ impl Group {
         self.protocol = value.protocol.as_ref().map(Str::detached);
         self.state_since = (value.current_state_timestamp >= 0)
             .then_some(Timestamp::from_millis(value.current_state_timestamp));
-        let named: BTreeSet<&Str> = value.members.iter().map(|m| &m.member_id).collect();
+        let named: BTreeSet<&Str> = value.members.iter().map(|m| &m.member_id).collect_btree();
         let unnamed = self.members.keys().filter(|id| !named.contains(id));
         for id in unnamed.cloned().collect::<Vec<_>>() {
             self.drop_member(sh, &id);

@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{
-    ErrorCode, Instant, PartitionId, ProducerId, Timestamp, TopicId, TransactionResult,
+    CollectBTree, ErrorCode, Instant, PartitionId, ProducerId, Timestamp, TopicId,
+    TransactionResult,
 };
 use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
@@ -327,7 +328,7 @@ impl CoordinatorShard for GroupShard {
     fn topics_deleted(&mut self, now: Now, topics: &[(Str, TopicId)]) {
         for group in self.groups.values() {
             let pending = self.shared.pending_offsets.keys_of(&group.id);
-            let pending: BTreeSet<&Str> = pending.map(|key| &key.topic).collect();
+            let pending: BTreeSet<&Str> = pending.map(|key| &key.topic).collect_btree();
             let found = topics
                 .iter()
                 .filter(|(topic, _)| group.offsets.has_topic(topic) || pending.contains(topic));

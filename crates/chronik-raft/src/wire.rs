@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use chronik_controller::MetadataEntry;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
-use chronik_types::DirectoryId;
+use chronik_types::{CollectBTree, DirectoryId};
 use openraft::vote::{RaftLeaderIdExt as _, RaftVote as _};
 use openraft::{EntryPayload, Membership};
 
@@ -98,11 +98,11 @@ fn write_membership(w: &mut Writer, membership: &Membership<Member, Address>) {
 
 fn read_membership(r: &mut Reader<'_>) -> Result<Membership<Member, Address>, DecodeError> {
     let configs: Vec<BTreeSet<Member>> =
-        r.list(|r| Ok(r.list(read_member)?.into_iter().collect()))?;
+        r.list(|r| Ok(r.list(read_member)?.into_iter().collect_btree()))?;
     let nodes: BTreeMap<Member, Address> = r
         .list(|r| Ok((read_member(r)?, Address(r.str()?))))?
         .into_iter()
-        .collect();
+        .collect_btree();
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_controller::CreatableTopic;
 use chronik_controller::acl::AuthorizerConfig;
 use chronik_raft::SnapshotLimits;
-use chronik_types::{ChronikVersion, Durability, NodeId, SecurityProtocol};
+use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityProtocol};
 
 use super::{InternalTls, SessionTiming, TransactionConfig, Voter};
 
@@ -173,7 +173,7 @@ impl NodeConfig {
         let mut values: BTreeMap<String, (String, Source)> = SETTINGS
             .iter()
             .map(|s| (s.name.to_owned(), (s.default.to_owned(), Source::Default)))
-            .collect();
+            .collect_btree();
         let mut problems = Vec::new();
         let mut secret = String::new();
         let mut passwords = BTreeMap::new();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use chronik_controller::{ScramMechanism, SecretBytes};
 use chronik_tls::TlsSettings;
-use chronik_types::Principal;
+use chronik_types::{CollectBTree, Principal};
 
 pub(crate) use self::table::SETTINGS;
 use super::listeners::prefixed;
@@ -367,5 +367,5 @@ fn plain_users(options: BTreeMap<String, String>) -> BTreeMap<String, SecretByte
         let user = name.strip_prefix("user_")?.to_owned();
         Some((user, SecretBytes(password.into())))
     });
-    users.collect()
+    users.collect_btree()
 }

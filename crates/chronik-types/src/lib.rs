@@ -5,6 +5,7 @@
 //! Absent on purpose: no I/O, no clock, no `From<i64>` that would let one id become another.
 
 mod chronik_version;
+mod collect;
 mod error_code;
 mod id;
 mod security;
@@ -13,6 +14,7 @@ mod topic_name;
 mod transaction;
 
 pub use chronik_version::ChronikVersion;
+pub use collect::CollectBTree;
 pub use error_code::ErrorCode;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError, ClientOptions, Election, IfMissing};
 use chronik_io::ExitCode;
-use chronik_types::{ErrorCode, NodeId, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
@@ -119,7 +119,7 @@ async fn leaders(client: &Client, elections: &[Election]) -> Leaders {
         let known = client.topic(&election.topic, IfMissing::Fail).await;
         let partitions = known.map(|topic| topic.partitions).unwrap_or_default();
         let led = partitions.into_iter().map(|(id, known)| (id, known.leader));
-        leaders.insert(election.topic.clone(), led.collect());
+        leaders.insert(election.topic.clone(), led.collect_btree());
     }
     leaders
 }

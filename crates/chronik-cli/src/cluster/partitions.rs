@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use chronik_client::health::Ailing;
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::super::output::{node_ids, table};
 
@@ -25,7 +25,7 @@ pub(super) fn text(all: &[Ailing]) -> String {
     let folded = fold(all);
     let rows = folded.iter().take(SHOWN).filter_map(|alike| {
         let first = alike.first()?;
-        let leaders: BTreeSet<_> = alike.iter().filter_map(|a| a.known.leader).collect();
+        let leaders: BTreeSet<_> = alike.iter().filter_map(|a| a.known.leader).collect_btree();
         let partitions: Vec<_> = alike.iter().map(|ailing| ailing.partition).collect();
         Some(vec![
             first.topic.clone(),
@@ -67,8 +67,14 @@ fn fold(all: &[Ailing]) -> Vec<Vec<&Ailing>> {
 }
 
 fn are_alike(one: &Ailing, other: &Ailing) -> bool {
-    let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<BTreeSet<_>>();
-    let missing = |ailing: &Ailing| ailing.missing.iter().copied().collect::<BTreeSet<_>>();
+    let set = |nodes: &[NodeId]| nodes.iter().copied().collect_btree::<BTreeSet<_>>();
+    let missing = |ailing: &Ailing| {
+        ailing
+            .missing
+            .iter()
+            .copied()
+            .collect_btree::<BTreeSet<_>>()
+    };
     one.state == other.state
         && one.topic == other.topic
         // A command is for one partition.

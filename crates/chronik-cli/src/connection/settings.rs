@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::SecurityProtocol;
+use chronik_types::{CollectBTree, SecurityProtocol};
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
@@ -247,7 +247,7 @@ impl Settings {
             true => (name.as_str(), "[hidden]"),
             false => (name.as_str(), value.as_str()),
         });
-        shown.collect()
+        shown.collect_btree()
     }
 }
 

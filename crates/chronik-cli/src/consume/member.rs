@@ -16,7 +16,7 @@ use chronik_client::{
     Membership, MembershipOptions, PartitionRange, Start, Stop,
 };
 use chronik_protocol::ApiKey;
-use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId};
 use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::super::cluster::{explain, words};
@@ -146,7 +146,7 @@ impl Member {
             let committed = assignment.committed.get(&key).copied();
             Some((key, (committed, position)))
         });
-        self.printed = printed.collect();
+        self.printed = printed.collect_btree();
     }
 
     async fn serve(&mut self, printer: &mut Printer) -> Result<(), Interrupt> {
@@ -344,7 +344,7 @@ impl Assignment {
             let position = self.fetcher.position(&key.0, key.1)?;
             (self.committed.get(key) != Some(&position)).then(|| (key.clone(), position))
         });
-        let changed: GroupOffsets = positions.collect();
+        let changed: GroupOffsets = positions.collect_btree();
         if !changed.is_empty() {
             membership
                 .commit(coordinator, self.generation, &changed)

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use chronik_settings::{Kind, Setting};
+use chronik_types::CollectBTree;
 
 use super::Given;
 
@@ -14,7 +15,7 @@ use super::Given;
 pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
     let is_path = |name: &String| Setting::find(name).is_some_and(|row| row.kind == Kind::Path);
     let names = given.iter().map(|(name, ..)| name.clone());
-    for setting in names.filter(is_path).collect::<BTreeSet<_>>() {
+    for setting in names.filter(is_path).collect_btree::<BTreeSet<_>>() {
         let values = given.iter_mut().filter(|(name, ..)| *name == setting);
         let Some((name, value, source)) = values.max_by_key(|(.., source)| *source) else {
             continue;

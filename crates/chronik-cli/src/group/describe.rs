@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets, OffsetSpec};
 use chronik_io::ExitCode;
-use chronik_types::{Offset, PartitionId};
+use chronik_types::{CollectBTree, Offset, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -128,7 +128,7 @@ async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets
             }
         }
     }
-    let places = found.keys().cloned().collect();
+    let places = found.keys().cloned().collect_btree();
     for (place, end) in client.ends(places, ANSWER_MAX).await {
         if let Some(row) = found.get_mut(&place) {
             row.end = Some(end);

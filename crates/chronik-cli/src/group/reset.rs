@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Client, GroupOffsets, IfMissing, OffsetSpec, Topic};
 use chronik_io::{Clock, ExitCode};
-use chronik_types::{ErrorCode, Offset, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
@@ -193,7 +193,7 @@ async fn execute(client: &Client, group: &str, after: &Positions) -> Outcome {
     let offsets = after.iter();
     let offsets: GroupOffsets = offsets
         .map(|(place, position)| (place.clone(), position.nearest))
-        .collect();
+        .collect_btree();
     let done = client.set_group_offsets(group, &offsets).await;
     done.map_err(|error| match error.code() {
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => has_members(),

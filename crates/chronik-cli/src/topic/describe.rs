@@ -8,7 +8,7 @@ use chronik_client::{
     Client, CompactionState, ConfigEntry, ConfigSource, IfMissing, NextDeletion, OffsetSpec,
     PartitionStorage, Topic,
 };
-use chronik_types::{NodeId, Offset, PartitionId};
+use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
 use clap::ArgMatches;
 use serde_json::json;
 
@@ -100,7 +100,7 @@ async fn offsets(
     let known = found
         .into_iter()
         .filter_map(|(id, listed)| Some((id, listed?.offset)));
-    Ok(known.collect())
+    Ok(known.collect_btree())
 }
 
 /// What somebody set, wherever that was, and what an acknowledgement promises.

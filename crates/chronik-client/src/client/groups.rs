@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Limits, Str, decode_assignment};
-use chronik_types::{Offset, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp};
 
 use super::Client;
 use super::admin::first;
@@ -283,5 +283,5 @@ fn assigned(assignment: &bytes::Bytes) -> BTreeMap<String, Vec<PartitionId>> {
         let partitions = topic.partitions.into_iter().map(PartitionId::new);
         (topic.topic.to_string(), partitions.collect())
     });
-    topics.collect()
+    topics.collect_btree()
 }

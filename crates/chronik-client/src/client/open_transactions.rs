@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::MetadataRequest;
-use chronik_types::{ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp};
+use chronik_types::{
+    CollectBTree, ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp,
+};
 
 use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
 use crate::{ClientError, Cluster};
@@ -98,7 +100,7 @@ impl Client {
                 let ids = topic.partitions.keys();
                 ids.map(move |id| (name.clone(), *id))
             });
-            let mut partitions: BTreeSet<_> = partitions.collect();
+            let mut partitions: BTreeSet<_> = partitions.collect_btree();
             let mut found = OpenTransactions::default();
             if topic.is_none() {
                 // A periodic health check would otherwise fill the audit log with denials.
@@ -116,12 +118,13 @@ impl Client {
             let before = self.open_in(&cluster, &partitions, &mut found).await;
             if !before.is_empty() {
                 let ids = before.iter().map(|open| open.producer.identity.id);
-                let coordinated = self.coordinated_producers(ids.collect());
+                let coordinated = self.coordinated_producers(ids.collect_btree());
                 let coordinated = match tokio::time::timeout(STEP_TIME_MAX, coordinated).await {
                     Ok(result) => result.map_err(|error| error.to_string()),
                     Err(_) => Err("a transaction coordinator is not available".to_owned()),
                 };
-                let partitions: BTreeSet<_> = before.iter().map(OpenTransaction::key).collect();
+                let partitions: BTreeSet<_> =
+                    before.iter().map(OpenTransaction::key).collect_btree();
                 let after = self.open_in(&cluster, &partitions, &mut found).await;
                 found.compare(&before, &coordinated, after);
             }
@@ -147,7 +150,7 @@ impl Client {
         });
         Ok(unreadable
             .filter_map(|topic| Some(topic.name?.to_string()))
-            .collect())
+            .collect_btree())
     }
 
     /// What the leaders report. Partitions without a report are added to `found.unchecked`.
@@ -233,7 +236,7 @@ impl Client {
         let shards = shards
             .iter()
             .map(|(id, ..)| (TRANSACTION_STATE.to_owned(), *id));
-        let shards: BTreeSet<_> = shards.collect();
+        let shards: BTreeSet<_> = shards.collect_btree();
         let probed = self.producers_once(&now, &shards, STEP_TIME_MAX).await;
         let is_readable = probed.values().all(Result::is_ok);
         Ok((!is_readable).then_some(
@@ -257,7 +260,7 @@ impl OpenTransactions {
         after: Vec<OpenTransaction>,
     ) {
         let name = |open: &OpenTransaction| (open.key(), open.start_offset);
-        let before: BTreeSet<_> = before.iter().map(name).collect();
+        let before: BTreeSet<_> = before.iter().map(name).collect_btree();
         for mut open in after {
             let is_same = before.contains(&name(&open));
             match coordinated {

@@ -13,7 +13,9 @@ use chronik_protocol::generated::write_txn_markers_request::{
 use chronik_protocol::generated::{
     DescribeProducersRequest, DescribeProducersResponse, WriteTxnMarkersRequest,
 };
-use chronik_types::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use chronik_types::{
+    CollectBTree, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
+};
 use tokio::task::JoinSet;
 
 use super::admin::first;
@@ -61,7 +63,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<BTreeMap<(String, PartitionId), Vec<ActiveProducer>>, ClientError>>
     {
         Box::pin(async move {
-            let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| &**topic).collect();
+            let topics: BTreeSet<&str> =
+                partitions.iter().map(|(topic, _)| &**topic).collect_btree();
             let topics: Vec<&str> = topics.into_iter().collect();
             let limit = self.options().connection.request_timeout;
             let mut retry = self.retry();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Str};
+use chronik_types::CollectBTree;
 use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
 
 use super::Client;
@@ -38,7 +39,7 @@ impl Client {
                     });
                     let limits = entry.values.iter();
                     let limits = limits.map(|limit| (limit.key.to_string(), limit.value));
-                    quotas.insert(entity.collect(), limits.collect());
+                    quotas.insert(entity.collect_btree(), limits.collect_btree());
                 }
                 Ok(quotas)
             })

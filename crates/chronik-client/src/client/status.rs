@@ -10,7 +10,9 @@ use std::time::Duration;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Request};
-use chronik_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId};
+use chronik_types::{
+    CollectBTree, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId,
+};
 
 use super::Client;
 use super::admin::first;
@@ -168,7 +170,7 @@ impl Client {
                 };
                 (NodeId::new(broker.broker_id), node)
             });
-            Ok(nodes.collect())
+            Ok(nodes.collect_btree())
         })
     }
 

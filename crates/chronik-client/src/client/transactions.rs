@@ -7,7 +7,8 @@ use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated as m;
 use chronik_types::{
-    ErrorCode, NodeId, PartitionId, ProducerEpoch, ProducerId, Timestamp, TransactionVersion,
+    CollectBTree, ErrorCode, NodeId, PartitionId, ProducerEpoch, ProducerId, Timestamp,
+    TransactionVersion,
 };
 
 use super::admin::first;
@@ -165,7 +166,7 @@ impl Client {
                     found.transaction_timeout_ms.try_into().unwrap_or(0),
                 ),
                 started: (started >= 0).then(|| Timestamp::from_millis(started)),
-                partitions: partitions.collect(),
+                partitions: partitions.collect_btree(),
                 coordinator,
             }))
         })

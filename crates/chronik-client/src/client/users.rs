@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated as m;
-use chronik_types::{Principal, Timestamp};
+use chronik_types::{CollectBTree, Principal, Timestamp};
 use m::alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
 use m::create_delegation_token_request::CreatableRenewers;
 use m::describe_delegation_token_response::DescribedDelegationToken;
@@ -63,7 +63,7 @@ impl Client {
                         let info = infos.find(|info| info.mechanism == mechanism as i8)?;
                         Some((mechanism, info.iterations))
                     });
-                    users.insert(result.user.to_string(), credentials.collect());
+                    users.insert(result.user.to_string(), credentials.collect_btree());
                 }
                 Ok(users)
             })

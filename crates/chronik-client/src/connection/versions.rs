@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use chronik_protocol::generated::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_protocol::{ApiKey, Str};
-use chronik_types::{ChronikVersion, ErrorCode};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
 
 use super::{Connection, decode};
 use crate::ClientError;
@@ -23,7 +23,7 @@ impl Ranges {
         let range = |api: &chronik_protocol::generated::api_versions_response::ApiVersion| {
             (api.api_key, api.min_version..=api.max_version)
         };
-        let mut ranges: BTreeMap<_, _> = response.api_keys.iter().map(range).collect();
+        let mut ranges: BTreeMap<_, _> = response.api_keys.iter().map(range).collect_btree();
         let has_extensions = response.supported_features.iter().any(|feature| {
             &*feature.name == ChronikVersion::NAME
                 && feature.max_version >= ChronikVersion::Operations as i16

@@ -12,7 +12,9 @@ use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_protocol::generated::{FetchRequest, FetchResponse};
 use chronik_protocol::{ApiKey, BatchError, BatchIter};
-use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{
+    CollectBTree, ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, TopicId,
+};
 
 use super::aborted::AbortedTransactions;
 use super::{Buffered, Fetcher, Key, damaged};
@@ -76,7 +78,8 @@ impl Fetcher {
                     // The others are read meanwhile. The metadata must be refreshed, or a stopped
                     // broker would remain the leader for as long as their fetches succeed.
                     Err(_) if !self.flights.is_empty() => {
-                        let topics: BTreeSet<_> = asked.iter().map(|(key, _)| &key.0).collect();
+                        let topics: BTreeSet<_> =
+                            asked.iter().map(|(key, _)| &key.0).collect_btree();
                         for topic in topics {
                             self.client.doubt(topic);
                         }

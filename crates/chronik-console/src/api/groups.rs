@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::{ClientError, GroupOffsets};
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Str};
-use chronik_types::{NodeId, Offset, PartitionId};
+use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
 use m::offset_fetch_request::OffsetFetchRequestGroup;
 use m::offset_fetch_response::OffsetFetchResponseGroup;
 use serde_json::{Value, json};
@@ -195,5 +195,5 @@ fn committed(group: &OffsetFetchResponseGroup) -> GroupOffsets {
 
 fn topic_names<'a>(offsets: impl IntoIterator<Item = &'a GroupOffsets>) -> BTreeSet<String> {
     let places = offsets.into_iter().flat_map(BTreeMap::keys);
-    places.map(|(topic, _)| topic.clone()).collect()
+    places.map(|(topic, _)| topic.clone()).collect_btree()
 }

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use axum::http::StatusCode;
 use chronik_client::{AclBinding, QuotaEntity, ScramMechanism, Secret};
 use chronik_controller::acl::{AclOperation, PatternType, Permission, ResourceType};
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ fn bindings(call: &Call) -> Result<Vec<AclBinding>, ApiError> {
                 <$kind>::VALUES
                     .iter()
                     .map(|v| (v.name(), v.code()))
-                    .collect(),
+                    .collect_btree(),
             )?
         };
     }

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{BrokerEpoch, Durability, ErrorCode, NodeId, PartitionId, TopicId};
+use chronik_types::{
+    BrokerEpoch, CollectBTree, Durability, ErrorCode, NodeId, PartitionId, TopicId,
+};
 
 use super::operations::set_intent;
 use super::{assumed_index, check_broker_epoch, check_cluster, election, moves};
@@ -140,7 +142,7 @@ fn end_previous_broker_epoch(
     // One that was removed and comes back: its directory was forgotten with it.
     let returns = before.is_none() && request.directory_state != DirectoryState::Lost;
     let is_last = before.map(|before| before.broker_epoch) == request.previous_broker_epoch;
-    let unsynced: BTreeSet<_> = request.unsynced.iter().collect();
+    let unsynced: BTreeSet<_> = request.unsynced.iter().collect_btree();
     let loss = |topic: &TopicImage, id: PartitionId, state: &PartitionRegistration| {
         // Where nobody else has the partition, whatever is there is the best there is.
         let worst = if state.copies() == 1 && (same_directory || returns) {

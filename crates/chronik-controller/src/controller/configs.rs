@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{ErrorCode, TopicName};
+use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
 use super::MAX_RECORDS_PER_USER_REQUEST;
 use super::elections::reconsider;
@@ -292,7 +292,7 @@ fn differences(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Vec<MetadataRecord> {
-    let names: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+    let names: BTreeSet<_> = before.keys().chain(after.keys()).collect_btree();
     names
         .into_iter()
         .filter(|name| before.get(*name) != after.get(*name))

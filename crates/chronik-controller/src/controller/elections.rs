@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::topics::excessive;
 use super::{MAX_RECORDS_PER_USER_REQUEST, assumed_index, election};
@@ -162,7 +162,7 @@ pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord
             }
             _ => None,
         })
-        .collect();
+        .collect_btree();
     if resources.is_empty() {
         return;
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ChronikVersion, ErrorCode, TransactionVersion};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, TransactionVersion};
 
 use super::ControllerSettings;
 use crate::image::MetadataImage;
@@ -24,7 +24,11 @@ pub(super) fn update(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
     // Of a feature that is named twice the last counts, as in Kafka.
-    let updates: BTreeMap<_, _> = request.updates.iter().map(|u| (&u.feature, u)).collect();
+    let updates: BTreeMap<_, _> = request
+        .updates
+        .iter()
+        .map(|u| (&u.feature, u))
+        .collect_btree();
     let chronik_level = updates
         .values()
         .find(|update| update.feature == ChronikVersion::NAME);

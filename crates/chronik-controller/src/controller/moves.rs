@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{NodeId, PartitionId, TopicId};
+use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
 use super::operations::{partition_in, refuse, set_intent, topic_named};
 use super::{Controller, election, elections, reassignments, voters};
@@ -87,7 +87,7 @@ pub(super) fn advance(
             } => Some((*topic, *partition)),
             _ => None,
         });
-        elect_preferred(image, &elected.collect(), records);
+        elect_preferred(image, &elected.collect_btree(), records);
     }
     for (topic, id, state, target, copies) in queued {
         if records.len() >= RECORDS_MAX {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{ErrorCode, NodeId, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
 use super::topics::check_replicas;
 use super::{Controller, election, moves, voters};
@@ -134,7 +134,7 @@ fn queue_whole(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<Metadat
 }
 
 fn names<'a>(topics: impl Iterator<Item = &'a str>) -> String {
-    let topics: BTreeSet<_> = topics.collect();
+    let topics: BTreeSet<_> = topics.collect_btree();
     let first: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
     match topics.len() - first.len() {
         0 => first.join(", "),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::capacity::Capacity;
 use super::topics::{check_assignment, excessive, new_partitions, place_checked, with_draining};
@@ -200,7 +200,7 @@ fn alter_one(
     if item.partition_epoch < before.partition_epoch {
         return refuse(ErrorCode::InvalidUpdateVersion);
     }
-    let proposed: BTreeSet<_> = item.isr.iter().map(|(node, _)| *node).collect();
+    let proposed: BTreeSet<_> = item.isr.iter().map(|(node, _)| *node).collect_btree();
     let known = proposed.iter().all(|node| before.replicas.contains(node));
     if !known || proposed.len() != item.isr.len() || proposed.is_empty() {
         return refuse(ErrorCode::InvalidRequest);

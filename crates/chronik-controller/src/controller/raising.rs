@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -71,7 +71,7 @@ fn add_replica(
         .iter()
         .filter(|broker| has(broker.node))
         .filter_map(|broker| broker.rack.as_deref())
-        .collect();
+        .collect_btree();
     let is_rack_taken =
         |broker: &BrokerRegistration| broker.rack.as_deref().is_some_and(|r| racks.contains(r));
     let added = brokers

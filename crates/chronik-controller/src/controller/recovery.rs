@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    ChronikVersion, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId, ProducerId,
-    TopicName,
+    ChronikVersion, CollectBTree, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId,
+    ProducerId, TopicName,
 };
 
 use super::election;
@@ -62,9 +62,9 @@ impl RecoveryPlan {
             let is_current = broker.is_none_or(|broker| broker.directory_id == *directory);
             is_current.then_some(*node)
         };
-        let alive: BTreeSet<_> = survivors.iter().filter_map(registered).collect();
+        let alive: BTreeSet<_> = survivors.iter().filter_map(registered).collect_btree();
         let lost = mark.lost_voters.iter().filter_map(registered);
-        let lost: BTreeSet<_> = lost.filter(|node| !alive.contains(node)).collect();
+        let lost: BTreeSet<_> = lost.filter(|node| !alive.contains(node)).collect_btree();
         let mut plan = Self {
             raises_level: !image.has_level(ChronikVersion::Operations),
             ..Self::default()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{ErrorCode, NodeId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId};
 
 use super::Controller;
 use super::operations::{check_known, refuse, set_intent};
@@ -68,7 +68,12 @@ pub(super) fn check_quorum_without(
         let intent = image.node_intent(*voter);
         *voter != node && intent.vote != Some(false) && intent.drain != Drain::Removing
     };
-    let remaining: BTreeSet<_> = controller.voters.iter().copied().filter(stays).collect();
+    let remaining: BTreeSet<_> = controller
+        .voters
+        .iter()
+        .copied()
+        .filter(stays)
+        .collect_btree();
     if remaining.is_empty() {
         return refuse(format!(
             "Node {node} is the last voter of the metadata quorum; make another node a voter first \

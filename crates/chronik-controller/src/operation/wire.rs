@@ -1,7 +1,7 @@
 //! Operations and plans as bytes, between a broker and the active controller. Fields are written in the
 //! order of their declaration; an operation starts with its number.
 
-use chronik_types::{NodeId, PartitionId, TopicId};
+use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
 use super::{Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage};
 use crate::codec::{DecodeError, Reader, Writer};
@@ -125,8 +125,8 @@ impl Usage {
         let disks = r.list(|r| Ok((r.node()?, Disk::read(r)?)))?;
         let sizes = r.list(|r| Ok(((TopicId::new(r.uuid()?), read_partition(r)?), r.u64()?)))?;
         Ok(Self {
-            disks: disks.into_iter().collect(),
-            sizes: sizes.into_iter().collect(),
+            disks: disks.into_iter().collect_btree(),
+            sizes: sizes.into_iter().collect_btree(),
         })
     }
 }

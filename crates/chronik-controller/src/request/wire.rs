@@ -10,7 +10,8 @@
 mod tests;
 
 use chronik_types::{
-    BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, TopicId,
+    BrokerEpoch, ClusterId, CollectBTree, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId,
+    TopicId,
 };
 
 use super::{
@@ -405,7 +406,7 @@ impl AlterPartition {
             node: r.node()?,
             broker_epoch: BrokerEpoch::new(r.u64()?),
             attempt: r.u64()?,
-            topics: r.list(topic)?.into_iter().collect(),
+            topics: r.list(topic)?.into_iter().collect_btree(),
         })
     }
 }

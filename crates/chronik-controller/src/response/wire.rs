@@ -11,7 +11,9 @@
 #[cfg(test)]
 mod tests;
 
-use chronik_types::{BrokerEpoch, ErrorCode, PartitionId, ProducerId, Timestamp, TopicId};
+use chronik_types::{
+    BrokerEpoch, CollectBTree, ErrorCode, PartitionId, ProducerId, Timestamp, TopicId,
+};
 
 use super::{
     AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
@@ -234,7 +236,7 @@ fn read_partitions(r: &mut Reader<'_>) -> Result<AlterPartitionResults, DecodeEr
         Ok((id, read_result(r, state)?))
     };
     let topics = r.list(|r| Ok((TopicId::new(r.uuid()?), r.list(partition)?)))?;
-    Ok(topics.into_iter().collect())
+    Ok(topics.into_iter().collect_btree())
 }
 
 fn write_each(w: &mut Writer, topics: &PartitionResults) {
@@ -286,7 +288,10 @@ impl CreatedTopic {
             id: TopicId::new(r.uuid()?),
             partitions: r.i32()?,
             replication_factor: r.i16()?,
-            configs: r.list(|r| Ok((r.str()?, r.str()?)))?.into_iter().collect(),
+            configs: r
+                .list(|r| Ok((r.str()?, r.str()?)))?
+                .into_iter()
+                .collect_btree(),
         })
     }
 }

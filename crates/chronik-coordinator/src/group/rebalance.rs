@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::Str;
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::{Group, GroupState, JoinPhase, answer_join, answer_sync, sync_error};
 use crate::Now;
@@ -158,7 +158,7 @@ impl Group {
             now,
             format!("new generation with {} members", self.members.len()),
         );
-        self.unsynced = self.members.keys().cloned().collect();
+        self.unsynced = self.members.keys().cloned().collect_btree();
         self.joining = 0;
         for id in self.unsynced.clone() {
             let is_leader = self.leader.as_ref() == Some(&id);
@@ -198,7 +198,7 @@ impl Group {
             Some((other, protocols)) if other == id => Some(protocols),
             _ => self.members.get(id).map(|m| m.protocols.as_slice()),
         };
-        let names = |list: &[Protocol]| list.iter().map(|p| p.name.clone()).collect();
+        let names = |list: &[Protocol]| list.iter().map(|p| p.name.clone()).collect_btree();
         let (without, with): (BTreeSet<Str>, BTreeSet<Str>) = match instead {
             None => Default::default(),
             Some((id, list)) => {

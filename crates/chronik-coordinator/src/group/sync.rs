@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_protocol::generated::{HeartbeatResponse, SyncGroupResponse};
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::join::park;
 use super::{Group, GroupState, answer_sync, sync_error};
@@ -65,7 +65,7 @@ impl Group {
         if self.leader.as_ref() != Some(&sync.member) {
             return false;
         }
-        let assignments: BTreeMap<_, _> = sync.assignments.iter().cloned().collect();
+        let assignments: BTreeMap<_, _> = sync.assignments.iter().cloned().collect_btree();
         let bytes = |assignments: &BTreeMap<_, Bytes>| -> usize {
             let of_members = assignments
                 .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
-use chronik_types::{ErrorCode, PartitionId, TopicId};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId, TopicId};
 
 use super::{Expunge, GroupShard};
 use crate::decision::{AppendFailed, Step};
@@ -24,7 +24,9 @@ impl GroupShard {
                 let ids = group.offsets.of(topic).filter_map(|(_, c)| c.topic_id);
                 // Nearly always all the same, and clients wait for this: a run counts once.
                 let mut last = None;
-                let ids: BTreeSet<_> = ids.filter(|id| last.replace(*id) != Some(*id)).collect();
+                let ids: BTreeSet<_> = ids
+                    .filter(|id| last.replace(*id) != Some(*id))
+                    .collect_btree();
                 let unknown = ids.into_iter().filter(|id| !known(*id));
                 self.expunge.extend(unknown.map(|topic_id| Expunge {
                     group: group.id.clone(),
@@ -37,7 +39,7 @@ impl GroupShard {
         let pending = self.shared.pending_offsets.iter();
         let ids =
             pending.filter_map(|(key, offset)| Some((&key.group, &key.topic, offset.topic_id?)));
-        let unknown: BTreeSet<_> = ids.filter(|(.., id)| !known(*id)).collect();
+        let unknown: BTreeSet<_> = ids.filter(|(.., id)| !known(*id)).collect_btree();
         self.expunge
             .extend(unknown.into_iter().map(|(group, topic, topic_id)| Expunge {
                 group: group.clone(),
@@ -61,7 +63,7 @@ impl GroupShard {
             key.topic == job.topic && pending.of_key(key).any(|offset| job.is_of_it(offset))
         });
         let found = committed.map(|(partition, _)| partition);
-        let found: BTreeSet<_> = found.chain(keys.map(|key| key.partition)).collect();
+        let found: BTreeSet<_> = found.chain(keys.map(|key| key.partition)).collect_btree();
         found.into_iter().partition(|partition| {
             let key = OffsetKey::new(&job.group, &job.topic, *partition);
             let committed = group.offsets.get(&job.topic, *partition);

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::Instant;
+use chronik_types::{CollectBTree, Instant};
 
 use crate::types::Member;
 
@@ -77,7 +77,7 @@ impl Contact {
                 });
                 (member, track.after(now, last, sight))
             })
-            .collect();
+            .collect_btree();
     }
 
     /// This node does not lead: what it knew of the others is old.

@@ -10,7 +10,7 @@ use chronik_controller::{
     PartitionResults, Plan, Requester, TopicRef,
 };
 use chronik_io::task;
-use chronik_types::{ErrorCode, Principal};
+use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::Context;
 use crate::metadata::change_log::names;
@@ -227,14 +227,14 @@ fn outcomes(response: &ControllerResponse) -> Result<Outcomes, ErrorCode> {
     fn by_key<K, T>(results: &[(K, ItemResult<T>)], key: impl Fn(&K) -> String) -> Outcomes {
         let failures = results.iter();
         let failures = failures.filter_map(|(k, result)| Some((key(k), failure(result)?)));
-        Outcomes::ByKey(failures.collect())
+        Outcomes::ByKey(failures.collect_btree())
     }
     fn by_topic(topics: &PartitionResults) -> Outcomes {
         let failures = topics.iter().filter_map(|(topic, partitions)| {
             let first = partitions.iter().find_map(|(_, result)| failure(result))?;
             Some((topic.clone(), first))
         });
-        Outcomes::ByKey(failures.collect())
+        Outcomes::ByKey(failures.collect_btree())
     }
     Ok(match response {
         Response::CreateTopics(results) => by_key(results, String::clone),

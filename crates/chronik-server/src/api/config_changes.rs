@@ -11,7 +11,7 @@ use chronik_controller::{
 };
 use chronik_protocol::Str;
 use chronik_settings::advertised;
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::Context;
 use super::config_resource::invalid;
@@ -32,7 +32,9 @@ pub(super) type Place = (i8, Str);
 /// The places that a request names more than once.
 pub(super) fn twice(places: impl Iterator<Item = Place>) -> BTreeSet<Place> {
     let mut seen = BTreeSet::new();
-    places.filter(|place| !seen.insert(place.clone())).collect()
+    places
+        .filter(|place| !seen.insert(place.clone()))
+        .collect_btree()
 }
 
 pub(super) fn refused_twice() -> ApiError {
@@ -112,11 +114,13 @@ async fn decide(
         validate_only,
     });
     match context.submit(request, TIMEOUT_MS).await {
-        Ok(ControllerResponse::IncrementalAlterConfigs(results)) => results.into_iter().collect(),
+        Ok(ControllerResponse::IncrementalAlterConfigs(results)) => {
+            results.into_iter().collect_btree()
+        }
         Ok(_) => unreachable!("the controller's response has the type of its request"),
         Err(error) => asked
             .into_iter()
             .map(|resource| (resource, Err(error.clone())))
-            .collect(),
+            .collect_btree(),
     }
 }

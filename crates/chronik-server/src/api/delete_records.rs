@@ -22,7 +22,7 @@ use chronik_protocol::generated::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use chronik_settings::topic::is_compacted_only;
-use chronik_types::{ErrorCode, Instant, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Instant, Offset, PartitionId};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
@@ -101,7 +101,7 @@ fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<Place, i64> {
         let partitions = topic.partitions.into_iter();
         partitions.map(move |asked| ((name.clone(), asked.partition_index), asked.offset))
     });
-    partitions.collect()
+    partitions.collect_btree()
 }
 
 /// Records that are gone here, but perhaps not durably, and not everywhere.

@@ -17,7 +17,7 @@ use chronik_protocol::generated::describe_quorum_response::{
     TopicData,
 };
 use chronik_settings::Endpoint;
-use chronik_types::{ErrorCode, Timestamp, Uuid};
+use chronik_types::{CollectBTree, ErrorCode, Timestamp, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
@@ -171,7 +171,7 @@ fn nodes(quorum: &Quorum) -> Vec<Node> {
             };
             Some((replica.member.node_id.get(), listener))
         })
-        .collect();
+        .collect_btree();
     let node = |(node_id, listener)| Node {
         node_id,
         listeners: vec![listener],

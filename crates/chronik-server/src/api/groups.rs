@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use chronik_coordinator::{Client, Reply, Request};
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::Context;
 
@@ -55,7 +55,7 @@ fn placed(context: &Context, groups: &[Str]) -> Placed {
     let image = context.node.image();
     let mut placed = Placed::default();
     // One that is named again is answered once.
-    let groups: BTreeSet<&str> = groups.iter().map(Str::as_str).collect();
+    let groups: BTreeSet<&str> = groups.iter().map(Str::as_str).collect_btree();
     for group in groups {
         let group = Str::from(group);
         let allowed = context.authorize_group(&group);

@@ -22,7 +22,7 @@ use chronik_protocol::generated::list_offsets_response::{
 };
 use chronik_protocol::{Response as _, Str};
 use chronik_types::{
-    ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+    CollectBTree, ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
 };
 
 use super::access::TopicKey;
@@ -120,7 +120,7 @@ fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeMap<(Str, i32), bool> {
         })
         .filter(|place| !seen.insert(place.clone()))
         .map(|place| (place, false))
-        .collect()
+        .collect_btree()
 }
 
 /// Whether a version knows what a timestamp means.

@@ -22,7 +22,7 @@ use chronik_protocol::generated::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_settings::features;
-use chronik_types::{ErrorCode, NodeId, TopicId, TopicName};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, TopicId, TopicName};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
@@ -152,7 +152,7 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
             context.record_auto_created(&topic);
         }
     }
-    denied.into_iter().cloned().collect()
+    denied.into_iter().cloned().collect_btree()
 }
 
 fn answer(

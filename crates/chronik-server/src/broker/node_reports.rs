@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{BrokerRegistration, Disk, MetadataImage, Usage};
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 
 use super::Broker;
 use crate::peer::{Channel, PeerApiKey};
@@ -58,8 +58,8 @@ impl NodeReport {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             usage: Usage {
-                disks: disks.into_iter().collect(),
-                sizes: sizes.collect(),
+                disks: disks.into_iter().collect_btree(),
+                sizes: sizes.collect_btree(),
             },
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, TopicImage};
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::Broker;
 use super::node_reports::{NodeReport, Scope, reports};
@@ -32,7 +32,12 @@ impl Survey {
         let image = node.image();
         Self {
             reports: node.node_reports(&image, scope, REPORT_MAX).await,
-            voters: node.quorum.voters().iter().map(|m| m.node_id).collect(),
+            voters: node
+                .quorum
+                .voters()
+                .iter()
+                .map(|m| m.node_id)
+                .collect_btree(),
             is_current,
             image,
         }
@@ -46,7 +51,7 @@ impl Survey {
             .iter()
             .copied()
             .chain(self.image.draining_nodes());
-        brokers.chain(others).collect()
+        brokers.chain(others).collect_btree()
     }
 
     pub(crate) fn version(&self, node: NodeId) -> Option<&str> {

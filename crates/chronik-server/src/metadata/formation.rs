@@ -33,7 +33,7 @@ use chronik_io::Env;
 use chronik_raft::{Address, Member, QuorumState, RaftNode, TransportFuture};
 use chronik_settings::NodeConfig;
 use chronik_settings::{ANY_NODE, Voter};
-use chronik_types::{BrokerEpoch, ClusterId, DirectoryId, Instant, NodeId, Uuid};
+use chronik_types::{BrokerEpoch, ClusterId, CollectBTree, DirectoryId, Instant, NodeId, Uuid};
 use tokio::sync::watch;
 
 use crate::metadata::broker_sessions::PAUSE;
@@ -202,7 +202,7 @@ impl Formation {
             node_id: known.member.node_id,
             address: address_of(known, &self.peers),
         });
-        let members: BTreeSet<_> = members.collect();
+        let members: BTreeSet<_> = members.collect_btree();
         let is_new = |named: &&Voter| members.iter().all(|known| known.address != named.address);
         let named = self.others.iter().filter(is_new);
         members.iter().chain(named).cloned().collect()
@@ -588,7 +588,7 @@ fn first_voters(listed: &[Voter], there: &[Member]) -> BTreeMap<Member, Address>
         let address = Address(voter.address.clone());
         (member.copied().unwrap_or(absent), address)
     };
-    listed.iter().map(voter).collect()
+    listed.iter().map(voter).collect_btree()
 }
 
 /// Says which settings have had their effect: they only form a cluster, and the directory knows one.
@@ -604,7 +604,12 @@ pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
         return;
     }
     // A node may have moved since; only who votes is compared.
-    let ids = |voters: &[Voter]| voters.iter().map(|v| v.node_id).collect::<BTreeSet<_>>();
+    let ids = |voters: &[Voter]| {
+        voters
+            .iter()
+            .map(|v| v.node_id)
+            .collect_btree::<BTreeSet<_>>()
+    };
     if !config.voters.is_empty() && ids(&config.voters) != ids(&voters) {
         tracing::warn!(
             event = "voters_kept",

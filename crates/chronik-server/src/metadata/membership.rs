@@ -22,7 +22,7 @@ use chronik_io::Clock;
 use chronik_raft::{
     Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
 };
-use chronik_types::{BrokerEpoch, DirectoryId, Instant, NodeId};
+use chronik_types::{BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 
 use crate::metadata::controller_client::REPLACED;
@@ -224,7 +224,7 @@ fn next_change(
         }
         let others = members().filter(|m| m.voter && m.member != old.member);
         let voters = others.map(|m| m.member).chain([heir.member]);
-        return Some(Change::Voters(voters.collect()));
+        return Some(Change::Voters(voters.collect_btree()));
     }
     let is_here = |member: &Member| directory(member.node_id) == Some(member.directory_id);
     let forgotten = members().find(|m| !m.voter && !is_here(&m.member) && is_gone(&m.member));

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
-use chronik_types::{LogIndex, NodeId};
+use chronik_types::{CollectBTree, LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::telemetry::scrape::Scrape;
@@ -208,7 +208,10 @@ impl QuorumClient {
     /// Who votes, as far as this node knows.
     pub(crate) fn voters(&self) -> BTreeSet<Member> {
         let members = self.raft.metrics().members.into_iter();
-        members.filter(|m| m.voter).map(|m| m.member).collect()
+        members
+            .filter(|m| m.voter)
+            .map(|m| m.member)
+            .collect_btree()
     }
 
     /// Returns once a committed membership has this node as a voter, or no longer has it as one.

@@ -19,7 +19,7 @@ use chronik_controller::{MetadataImage, QuorumRecovery, RecoveryPlan};
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_raft::{ForcedQuorum, Member, QuorumState, RaftNode, TransportError};
-use chronik_types::{Instant, LogIndex, NodeId};
+use chronik_types::{CollectBTree, Instant, LogIndex, NodeId};
 
 pub(crate) use self::survey::Refusal;
 use self::survey::Report;
@@ -91,7 +91,9 @@ impl Recovery {
         self.reserve(&reports).await?;
         let members = outcome.before.members.iter();
         let members = members.filter(|m| !outcome.lost_voters.contains(&m.member));
-        let mut members: BTreeMap<_, _> = members.map(|m| (m.member, m.address.clone())).collect();
+        let mut members: BTreeMap<_, _> = members
+            .map(|m| (m.member, m.address.clone()))
+            .collect_btree();
         members.entry(me).or_default();
         let forced = self.raft.force_quorum(ForcedQuorum {
             image,
@@ -110,7 +112,7 @@ impl Recovery {
             let members = before.members.iter().filter(|m| m.voter == is_voter);
             let members = members.map(|m| m.member);
             let members = members.filter(|m| reports.contains_key(m) == has_responded);
-            members.collect()
+            members.collect_btree()
         };
         let (mut voters, lost_voters) = (members(true, true), members(true, false));
         voters.insert(me);
@@ -119,14 +121,14 @@ impl Recovery {
             node: me.node_id,
             time: self.clock.wall(),
             last_index: image.applied().unwrap_or_default(),
-            lost_voters: lost_voters.iter().map(ids).collect(),
+            lost_voters: lost_voters.iter().map(ids).collect_btree(),
         };
         Outcome {
             voters,
             lost_voters,
             recorded_at: None,
             silent_observers: members(false, false),
-            plan: RecoveryPlan::new(image, mark, &reports.keys().map(ids).collect()),
+            plan: RecoveryPlan::new(image, mark, &reports.keys().map(ids).collect_btree()),
             before,
         }
     }
@@ -148,7 +150,7 @@ impl Recovery {
             }
         }
         reports.insert(self.raft.member(), self.report());
-        let responding = reports.keys().copied().collect();
+        let responding = reports.keys().copied().collect_btree();
         if self.raft.is_majority(&responding) {
             return Err(Refusal::MajorityResponds(responding));
         }

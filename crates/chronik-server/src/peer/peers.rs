@@ -14,7 +14,7 @@ use chronik_raft::{
     Address, Member, RpcClass, RpcKind, Transport, TransportError, TransportFuture,
 };
 use chronik_tls::TlsContext;
-use chronik_types::{ClusterId, DirectoryId, NodeId};
+use chronik_types::{ClusterId, CollectBTree, DirectoryId, NodeId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -142,7 +142,7 @@ impl Peers {
             let address = format!("{host}:{}", listener.port);
             Some((broker.node, (broker.directory_id, address)))
         });
-        let registered: BTreeMap<_, _> = registered.collect();
+        let registered: BTreeMap<_, _> = registered.collect_btree();
         let mut addresses = self.addresses.write();
         let before = std::mem::replace(&mut addresses.registered, registered.clone());
         let is_same = |node: NodeId| before.get(&node) == registered.get(&node);
@@ -252,7 +252,7 @@ fn remove_broken(links: &mut Links) {
     let silent: BTreeSet<NodeId> = broken
         .filter(|((_, _, channel), _)| *channel == Channel::Heartbeat)
         .map(|((node, _, _), _)| *node)
-        .collect();
+        .collect_btree();
     links.retain(|(node, _, channel), outbox| {
         let is_suspect = *channel == Channel::Append && silent.contains(node);
         !outbox.is_closed() && !is_suspect

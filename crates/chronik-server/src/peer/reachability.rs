@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
-use chronik_types::{Instant, NodeId};
+use chronik_types::{CollectBTree, Instant, NodeId};
 
 /// An election takes less, where there can be one.
 const LATELY: Duration = Duration::from_secs(2);
@@ -68,7 +68,7 @@ impl Reachability {
         let gone = self.gone.lock();
         let now = self.clock.now();
         let lately = gone.iter().filter(|(_, at)| now.since(**at) < LATELY);
-        lately.map(|(node, _)| *node).collect()
+        lately.map(|(node, _)| *node).collect_btree()
     }
 }
 

@@ -29,7 +29,7 @@ use std::time::Duration;
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
 use chronik_io::sync::RwLock;
-use chronik_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{BrokerEpoch, CollectBTree, NodeId, PartitionId, TopicId, TopicName};
 
 pub(crate) use deadlines::Deadlines;
 pub(crate) use dirty_set::DirtySet;
@@ -117,7 +117,7 @@ impl Replication {
             *of.write() = Arc::new(brokers);
         };
         let broker_epoch = |broker: &BrokerRegistration| (broker.node, broker.broker_epoch);
-        let live: BTreeMap<_, _> = active().map(broker_epoch).collect();
+        let live: BTreeMap<_, _> = active().map(broker_epoch).collect_btree();
         if was_broker {
             let before = self.all_live_brokers();
             let mut left = self.left.write();
@@ -127,7 +127,7 @@ impl Replication {
         let with_disk_space = active().filter(|broker| !broker.disk_full);
         set(
             &self.with_disk_space,
-            with_disk_space.map(broker_epoch).collect(),
+            with_disk_space.map(broker_epoch).collect_btree(),
         );
     }
 

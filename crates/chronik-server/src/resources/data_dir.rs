@@ -16,7 +16,7 @@ use chronik_io::Env;
 use chronik_io::fs::{DirLock, OpenMode, read_up_to};
 use chronik_io::sync::Mutex;
 use chronik_raft::Member;
-use chronik_types::{ClusterId, DirectoryId, NodeId};
+use chronik_types::{ClusterId, CollectBTree, DirectoryId, NodeId};
 use tokio::sync::watch;
 
 /// The disk format this build writes. A greater one is refused by name.
@@ -280,7 +280,7 @@ fn read_identity(
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.split_once('='))
-        .collect();
+        .collect_btree();
     let value = |name: &str| {
         values
             .get(name)

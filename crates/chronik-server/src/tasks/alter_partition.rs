@@ -11,7 +11,7 @@ use chronik_controller::{
     AlterPartition, AlterPartitionItem, ControllerRequest, ControllerResponse,
     PartitionRegistration,
 };
-use chronik_types::{BrokerEpoch, ErrorCode, TopicId};
+use chronik_types::{BrokerEpoch, CollectBTree, ErrorCode, TopicId};
 
 use crate::broker::Broker;
 use crate::metadata::controller_error::ControllerError;
@@ -87,7 +87,7 @@ async fn propose(
                     ((topic, partition), answer.map_err(|error| error.code))
                 })
             });
-            Ok(partitions.collect())
+            Ok(partitions.collect_btree())
         }
         ControllerResponse::AlterPartition(Err(error)) => Err(error.code),
         _ => unreachable!("the controller's response has the type of its request"),

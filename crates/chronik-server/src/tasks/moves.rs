@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_controller::{ControllerRequest, ControllerResponse, Drain, MetadataImage, Operation};
 use chronik_raft::{Leadership, RaftNode};
 use chronik_settings::broker::{BrokerSettings, MoveSettings};
-use chronik_types::{ChronikVersion, Instant};
+use chronik_types::{ChronikVersion, CollectBTree, Instant};
 use tokio::sync::watch;
 
 use self::auto_rebalance::{AutoRebalance, Nodes};
@@ -141,7 +141,7 @@ async fn rebalance(mut watch: Watch<'_>) {
             .brokers()
             .filter(|broker| image.node_intent(broker.node).takes_replicas())
             .map(|broker| (broker.node, broker.is_active()))
-            .collect();
+            .collect_btree();
         let due = auto.due(&nodes, watch.settings(&image).dead_after, clock.now());
         if due.is_none_or(|due| due > clock.now()) {
             watch.changed(due).await;

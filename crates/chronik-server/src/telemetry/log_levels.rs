@@ -8,7 +8,7 @@ use std::fmt;
 
 use chronik_controller::ApiError;
 use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 /// Loggers with a level of their own at most: a filter is asked for every line.
 const LEVELS_MAX: usize = 100;
@@ -109,7 +109,11 @@ pub(crate) fn validate_levels(
     levels: &dyn LogLevels,
     wanted: Vec<(String, Option<String>)>,
 ) -> Result<Vec<LevelChange>, ApiError> {
-    let known: BTreeSet<String> = levels.levels().into_iter().map(|(name, _)| name).collect();
+    let known: BTreeSet<String> = levels
+        .levels()
+        .into_iter()
+        .map(|(name, _)| name)
+        .collect_btree();
     let mut after = known.clone();
     let mut changes = Vec::with_capacity(wanted.len());
     for (name, level) in wanted {

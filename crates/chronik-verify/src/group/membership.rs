@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_client::{
     Assignor, ClientError, Connection, ConnectionOptions, Generation, MembershipOptions,
 };
-use chronik_types::{ErrorCode, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId};
 
 use super::Group;
 
@@ -114,11 +114,14 @@ impl Membership {
         coordinator: &Connection,
         partitions: &BTreeSet<u8>,
     ) -> Result<BTreeMap<u8, i64>, Interrupt> {
-        let keys: BTreeSet<_> = partitions.iter().map(|id| self.key(*id)).collect();
+        let keys: BTreeSet<_> = partitions.iter().map(|id| self.key(*id)).collect_btree();
         let found = self.member.fetch_offsets(coordinator, &keys).await;
         let found = found.map_err(interrupt)?;
         let offset = |id: u8| found.get(&self.key(id)).map_or(-1, |offset| offset.get());
-        Ok(partitions.iter().map(|id| (*id, offset(*id))).collect())
+        Ok(partitions
+            .iter()
+            .map(|id| (*id, offset(*id)))
+            .collect_btree())
     }
 
     pub(super) async fn commit(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_client::{
     Client, ClientError, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
 };
-use chronik_types::{IsolationLevel, Offset, PartitionId};
+use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId};
 use tokio::sync::watch;
 
 use super::{Workload, value};
@@ -44,7 +44,10 @@ impl Reader {
         process: u32,
         ranges: Vec<(PartitionId, Offset, Stop)>,
     ) -> Result<Self, ClientError> {
-        let starts = ranges.iter().map(|(id, start, _)| (*id, *start)).collect();
+        let starts = ranges
+            .iter()
+            .map(|(id, start, _)| (*id, *start))
+            .collect_btree();
         let range = |(partition, start, stop)| PartitionRange {
             topic: workload.topic.clone(),
             partition,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_client::health::span;
 use chronik_client::{Move, Operations};
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::goal::Goal;
 use crate::output::{node_ids, size};
@@ -34,7 +34,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(planned: &[Move]) -> Self {
         Self {
-            moves: planned.iter().map(keyed).collect(),
+            moves: planned.iter().map(keyed).collect_btree(),
             moves_left: planned.len(),
             bytes_left: planned.iter().map(|planned| planned.bytes).sum(),
             leaving: Vec::new(),

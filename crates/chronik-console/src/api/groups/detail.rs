@@ -8,7 +8,7 @@ use chronik_client::health::counted;
 use chronik_client::{
     DescribedGroup, Fetcher, FetcherOptions, GroupMember, GroupOffsets, PartitionRange, Start, Stop,
 };
-use chronik_types::{ErrorCode, NodeId, Offset};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset};
 use serde_json::{Value, json};
 
 use super::{Bounds, REBALANCE_STARTED, topic_names};
@@ -104,7 +104,8 @@ fn rows<'a>(
     bounds: &Bounds,
     stable: &BTreeMap<Place, i64>,
 ) -> Vec<Row<'a>> {
-    let mut owners: BTreeMap<Place, _> = offsets.keys().map(|at| (at.clone(), None)).collect();
+    let mut owners: BTreeMap<Place, _> =
+        offsets.keys().map(|at| (at.clone(), None)).collect_btree();
     for member in &group.members {
         for (topic, partitions) in &member.assigned {
             owners.extend(
@@ -145,7 +146,10 @@ async fn oldest_unread(call: &Call, rows: &[Row<'_>]) -> Result<BTreeMap<Place, 
     let mut lagging: Vec<_> = rows.iter().filter(|row| row.lag > Some(0)).collect();
     lagging.sort_by_key(|row| std::cmp::Reverse(row.lag));
     lagging.truncate(TIMED_PARTITIONS_MAX);
-    let names: BTreeSet<_> = lagging.iter().map(|row| row.place.0.clone()).collect();
+    let names: BTreeSet<_> = lagging
+        .iter()
+        .map(|row| row.place.0.clone())
+        .collect_btree();
     let operations = call.cluster.topic_operations(&names).await?;
     let mut ranges = Vec::new();
     for row in lagging {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{ClientError, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
-use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId};
 
 use super::Scan;
 use super::content::{self, Search};
@@ -83,7 +83,7 @@ impl Scanner<'_> {
         let lanes = self.lanes.iter();
         let lanes = lanes.filter(|lane| last.zip(lane.frontier).is_none_or(|(last, at)| at < last));
         let windows = lanes.filter_map(|l| Some((l.partition, l.window(offsets, self.limit)?)));
-        windows.collect()
+        windows.collect_btree()
     }
 
     fn memory(&self) -> usize {

@@ -15,7 +15,7 @@ use chronik_protocol::generated::describe_configs_response::{
 use chronik_settings::broker::{BrokerSettings, Effective, Origin};
 use chronik_settings::topic::effective;
 use chronik_settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
-use chronik_types::TopicName;
+use chronik_types::{CollectBTree, TopicName};
 
 use crate::telemetry::log_levels::LogLevels;
 
@@ -36,7 +36,7 @@ impl<'a> Wanted<'a> {
     /// No key at all means every one, as none given does.
     pub(super) fn new(keys: Option<&'a [Str]>) -> Self {
         let keys = keys.filter(|keys| !keys.is_empty());
-        Self(keys.map(|keys| keys.iter().map(|key| &**key).collect()))
+        Self(keys.map(|keys| keys.iter().map(|key| &**key).collect_btree()))
     }
 
     fn has(&self, name: &str) -> bool {
@@ -147,7 +147,7 @@ impl Entries<'_> {
             .filter_map(|resource| image.configs(resource));
         let set = set.flatten().map(|(name, _)| name.as_str());
         let all = known.chain(ours).chain(config.prefixed_names()).chain(set);
-        let names: BTreeSet<&str> = all.filter(|name| wanted.has(name)).collect();
+        let names: BTreeSet<&str> = all.filter(|name| wanted.has(name)).collect_btree();
         let rows = names.into_iter().map(|name| self.broker_entry(name));
         rows.collect()
     }

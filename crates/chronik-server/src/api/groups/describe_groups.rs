@@ -13,7 +13,7 @@ use chronik_coordinator::{GroupEvent, Request};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupEvent};
 use chronik_protocol::generated::{DescribeGroupsRequest, DescribeGroupsResponse};
-use chronik_types::{ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
@@ -31,8 +31,9 @@ impl Handler for DescribeGroups {
     ) -> Handled<DescribeGroupsResponse> {
         let Placed { by_shard, lost } = placed(&context, &request.groups);
         let lost = lost.into_iter().map(|(group, code)| failed(group, code));
-        let mut found: BTreeMap<Str, DescribedGroup> =
-            lost.map(|group| (group.group_id.clone(), group)).collect();
+        let mut found: BTreeMap<Str, DescribedGroup> = lost
+            .map(|group| (group.group_id.clone(), group))
+            .collect_btree();
         for (shard, groups) in by_shard {
             let asked = Request::DescribeGroups(groups.clone());
             let mut described = match context.node.groups.ask_shard(shard, asked).await {

@@ -15,7 +15,7 @@ use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::super::{Access, Context, Handled, Handler, message};
 use crate::security::sasl::keys;
@@ -85,7 +85,10 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
 fn failed(request: &Request, error: &ApiError) -> Response {
     let deleted = request.deletions.iter().map(|item| item.name.as_str());
     let set = request.upsertions.iter().map(|item| item.name.as_str());
-    let users = deleted.chain(set).collect::<BTreeSet<_>>().into_iter();
+    let users = deleted
+        .chain(set)
+        .collect_btree::<BTreeSet<_>>()
+        .into_iter();
     Response {
         results: users
             .map(|user| result(user, Some(error.clone())))

@@ -22,7 +22,7 @@ use chronik_protocol::generated::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 use chronik_settings::sasl::TokenConfig;
-use chronik_types::{ErrorCode, Principal, Timestamp, Uuid};
+use chronik_types::{CollectBTree, ErrorCode, Principal, Timestamp, Uuid};
 
 use super::super::{Access, Context, Handled, Handler};
 use crate::security::sasl::keys;
@@ -219,7 +219,7 @@ async fn describe(
     let owners = request.owners.as_ref().map(|owners| {
         let owners = owners.iter();
         let owners = owners.flat_map(|owner| user(&owner.principal_type, &owner.principal_name));
-        owners.collect::<std::collections::BTreeSet<_>>()
+        owners.collect_btree::<std::collections::BTreeSet<_>>()
     });
     let is_requested = |token: &&DelegationToken| {
         let mut principals = [&token.owner, &token.requester]

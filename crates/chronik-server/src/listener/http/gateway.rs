@@ -12,7 +12,7 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
-use chronik_types::{NodeId, Principal};
+use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::Pages;
 use super::login::{Client, log_in};
@@ -139,7 +139,7 @@ impl ConsoleUser {
             };
             Some((broker.node, address))
         });
-        addresses.collect()
+        addresses.collect_btree()
     }
 
     /// Has a node serve a request of this user. The error is the reason why there is no response.

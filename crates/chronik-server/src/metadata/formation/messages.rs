@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{Address, Member, read_member, write_member};
-use chronik_types::ClusterId;
+use chronik_types::{ClusterId, CollectBTree};
 
 use super::Voter;
 
@@ -82,7 +82,7 @@ impl Form {
             members: r
                 .list(|r| Ok((read_member(r)?, Address(r.str()?))))?
                 .into_iter()
-                .collect(),
+                .collect_btree(),
         };
         r.end()?;
         Ok(form)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chronik_controller::NodeIntent;
 use chronik_raft::{Member, MemberProgress, QuorumState};
-use chronik_types::NodeId;
+use chronik_types::{CollectBTree, NodeId};
 
 use super::{BEHIND_MAX, Change};
 
@@ -30,7 +30,10 @@ pub(super) fn next_change(
                 .is_some_and(|index| index.get() + BEHIND_MAX >= last)
     };
     let members = || quorum.members.iter();
-    let voters: BTreeSet<_> = members().filter(|m| m.voter).map(|m| m.member).collect();
+    let voters: BTreeSet<_> = members()
+        .filter(|m| m.voter)
+        .map(|m| m.member)
+        .collect_btree();
     let if_safe = |voters: BTreeSet<Member>| {
         let current = members()
             .filter(|m| voters.contains(&m.member))
@@ -50,10 +53,10 @@ pub(super) fn next_change(
 
     let added = to_add
         .filter(is_current)
-        .find_map(|new| if_safe(voters.iter().copied().chain([new.member]).collect()));
+        .find_map(|new| if_safe(voters.iter().copied().chain([new.member]).collect_btree()));
     let removed = || {
         let mut others = to_remove().filter(|voter| **voter != leader);
-        others.find_map(|old| if_safe(voters.iter().copied().filter(|v| v != old).collect()))
+        others.find_map(|old| if_safe(voters.iter().copied().filter(|v| v != old).collect_btree()))
     };
     let handed_over = || {
         let heirs = members().filter(is_current).filter(|m| {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
 use chronik_raft::TransportFuture;
-use chronik_types::{BrokerEpoch, Instant, LeaderEpoch, NodeId};
+use chronik_types::{BrokerEpoch, CollectBTree, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
 use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
@@ -159,7 +159,7 @@ impl Fetcher {
         let mut pauses = BTreeSet::new();
         loop {
             let mut conversation = Conversation {
-                changed: self.source.lock().keys().copied().collect(),
+                changed: self.source.lock().keys().copied().collect_btree(),
                 pauses,
                 ..Conversation::default()
             };

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use chronik_controller::MAX_RECORDS_PER_USER_REQUEST;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_replication::IsrProposal;
+use chronik_types::CollectBTree;
 use tokio::sync::Notify;
 
 use super::TopicIdPartition;
@@ -36,7 +37,7 @@ impl Proposals {
             let taken: Waiting = {
                 let mut waiting = self.lock();
                 let first = std::iter::from_fn(|| waiting.pop_first());
-                first.take(MAX_RECORDS_PER_USER_REQUEST).collect()
+                first.take(MAX_RECORDS_PER_USER_REQUEST).collect_btree()
             };
             if !taken.is_empty() {
                 return taken;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use chronik_controller::topic_config::list;
 use chronik_controller::{ConfigResource, MetadataImage, TopicImage};
-use chronik_types::{NodeId, PartitionId};
+use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::{Throttle, ThrottleSet};
 
@@ -48,7 +48,7 @@ impl List {
             let partition = PartitionId::new(partition.parse().ok()?);
             Some((partition, NodeId::new(node.parse().ok()?)))
         };
-        Self::Replicas(list(text).filter_map(replica).collect())
+        Self::Replicas(list(text).filter_map(replica).collect_btree())
     }
 
     fn contains(&self, partition: PartitionId, node: NodeId) -> bool {
