@@ -171,7 +171,7 @@ async fn who_waits_while_leadership_moves_is_told_where_it_went() {
     let told = cluster.until_all_tell(&[1, 2, 3], &["moved"], left).await;
     let before = &told.partitions[place];
 
-    cluster.node(next).signal(Signal::STOP);
+    cluster.node(next).pause().unwrap();
     let leader = usize::try_from(before.leader).unwrap();
     let connection = cluster.connect(leader).await;
     let records = wire::batch(Codec::None, b"waits for the last replica");

@@ -70,7 +70,7 @@ impl Heir {
     /// Has a node stand still until it is given up, and another process have its place and its vote.
     async fn of(cluster: &mut Cluster, still: usize) -> Self {
         let others = cluster.others(still);
-        cluster.node(still).signal(Signal::STOP);
+        cluster.node(still).pause().unwrap();
         let is_fenced = |told: &Told| told.brokers.len() == others.len();
         cluster.until_all_tell(&others, &[], is_fenced).await;
 

@@ -65,7 +65,7 @@ async fn a_disk_is_emptied_while_another_node_lags() {
     let load = Load::start(&cluster).await;
     let emptied = cluster.controller(1).await;
     let [lagging, whole] = cluster.others(emptied);
-    cluster.node(lagging).signal(Signal::STOP);
+    cluster.node(lagging).pause().unwrap();
     replaced(&cluster, &load, lagging).await;
     load.progress(200).await;
     cluster.kill(emptied);

@@ -71,7 +71,7 @@ async fn a_node_that_stands_still_for_less_than_its_session_keeps_what_it_leads(
     let still = cluster.controller(1).await;
     let [other, _] = cluster.others(still);
     let before = cluster.told(other, &[TOPIC]).await;
-    cluster.node(still).signal(Signal::STOP);
+    cluster.node(still).pause().unwrap();
     let led_again = async {
         while cluster.controller(other).await == still {
             pause().await;
@@ -90,7 +90,7 @@ async fn a_node_that_stands_still_for_longer_is_replaced_and_comes_back() {
     let cluster = Cluster::start_with(SMALL);
     let load = Load::start(&cluster).await;
     let still = cluster.controller(1).await;
-    cluster.node(still).signal(Signal::STOP);
+    cluster.node(still).pause().unwrap();
     replaced(&cluster, &load, still).await;
     let heir = cluster.controller(cluster.others(still)[0]).await;
     cluster.node(still).signal(Signal::CONT);

@@ -83,7 +83,7 @@ async fn a_client_says_that_it_is_a_replica() {
     let leader = told.partitions[&("kept".to_owned(), 0)].leader;
     let leader = usize::try_from(leader).unwrap();
     let [silent, _] = cluster.others(leader);
-    cluster.node(silent).signal(Signal::STOP);
+    cluster.node(silent).pause().unwrap();
 
     // The leader has it, and one that is in sync has not: nobody may read it yet.
     let connection = cluster.connect(leader).await;
