@@ -15,6 +15,7 @@ import os
 import signal
 import sys
 import tempfile
+import threading
 import time
 import traceback
 
@@ -95,7 +96,7 @@ def run_one(context, test):
     """One test in a process and session of its own; (seconds, why it failed or None)."""
     began = time.monotonic()
     receiver, sender = multiprocessing.Pipe(duplex=False)
-    child = multiprocessing.Process(target=child_main, args=(context, test.name, sender, os.getpid()))
+    child = multiprocessing.Process(target=child_main, args=(context, test.name, sender))
     child.start()
     sender.close()
     try:
@@ -112,16 +113,20 @@ def run_one(context, test):
     return time.monotonic() - began, failure
 
 
-def child_main(context, name, sender, parent):
+def child_main(context, name, sender):
     os.setsid()
-    harness.die_with_parent()
-    if os.getppid() != parent:
-        return
+    threading.Thread(target=end_with_runner, daemon=True).start()
     try:
         harness.TESTS[name].run(context)
         sender.send(None)
     except BaseException as failure:
         sender.send(explain(failure))
+
+
+def end_with_runner():
+    """Kills the test and its programs when the runner is gone. The fork server, its parent, would stay."""
+    multiprocessing.parent_process().join()
+    os.killpg(0, signal.SIGKILL)
 
 
 def explain(failure):
@@ -133,6 +138,9 @@ def explain(failure):
 
 
 if __name__ == "__main__":
-    # A fresh interpreter per test: client libraries keep threads, which a fork would lose.
-    multiprocessing.set_start_method("spawn")
+    # Client libraries keep threads, which a fork would lose. So each test is forked from a server that has
+    # only imported them, which also saves every test the time of the imports.
+    os.environ["PYTHONPATH"] = sys.path[0]
+    multiprocessing.set_start_method("forkserver")
+    multiprocessing.set_forkserver_preload(["harness", "suites"])
     sys.exit(main())
