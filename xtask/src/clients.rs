@@ -244,7 +244,9 @@ fn drive(
     } else {
         drive_python(bootstrap, data, None, options, log)
     };
-    let rdkafka = if options.single_node_only || !rdkafka::chosen(&options.only) {
+    // It repeats the scenarios of confluent-kafka, which has the same C library.
+    let is_left_out = options.single_node_only || options.is_short;
+    let rdkafka = if is_left_out || !rdkafka::chosen(&options.only) {
         Ok(())
     } else if let Some(program) = rdkafka::missing() {
         skip(log, &format!("rdkafka: {program} is not installed"))

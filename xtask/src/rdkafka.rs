@@ -21,7 +21,7 @@ pub(crate) fn missing() -> Option<&'static str> {
 }
 
 /// One of cargo's subcommands on it, without optimisation.
-pub(crate) fn cargo_on(subcommand: &str) -> Command {
+fn cargo_on(subcommand: &str) -> Command {
     let mut cargo = cargo([subcommand, "--locked"]);
     cargo
         .args(["--manifest-path", MANIFEST, "--target-dir"])
@@ -29,6 +29,23 @@ pub(crate) fn cargo_on(subcommand: &str) -> Command {
         // librdkafka always builds with debug information, and builds a C++ library that is not used.
         .envs([("CFLAGS", "-g0 -O0"), ("CXXFLAGS", "-g0 -O0")]);
     cargo
+}
+
+/// One of cargo's subcommands on it, without building the C libraries: enough for clippy, and for
+/// the unit tests, which call none of them.
+pub(crate) fn cargo_without_c(subcommand: &str) -> Result<Command, String> {
+    let host = command("rustc").args(["--print", "host-tuple"]).output();
+    let host = host.map_err(|error| format!("cannot start rustc: {error}"))?;
+    let host = String::from_utf8_lossy(&host.stdout).trim().to_owned();
+    let mut cargo = cargo([subcommand, "--locked", "--manifest-path", MANIFEST]);
+    cargo.arg("--target-dir").arg(folder().join("without-c"));
+    // Cargo does not run the build script of a native library that its configuration describes.
+    for library in ["rdkafka", "z", "zstd"] {
+        cargo.arg(format!(
+            "--config=target.{host}.{library}.rustc-link-lib=[]"
+        ));
+    }
+    Ok(cargo)
 }
 
 /// Builds it for measurements, and returns its path.
@@ -39,7 +56,7 @@ pub(crate) fn build(log: &Path) -> Result<PathBuf, String> {
 }
 
 /// Builds it for the client suite, and returns its path.
-pub(crate) fn build_suite(log: &Path) -> Result<PathBuf, String> {
+fn build_suite(log: &Path) -> Result<PathBuf, String> {
     run_build(&mut cargo_on("build"), "debug", log)
 }
 

@@ -8,7 +8,6 @@ use crate::foreign::{self, copy, same};
 use crate::process::{
     self, cargo, command, create_dir, in_ci, installed, root, run_logged, succeeds, tail, target,
 };
-use crate::rdkafka;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -89,7 +88,7 @@ pub(crate) fn run_shown(system: bool) -> Result<(), String> {
 /// Sets up all parts. Outside CI a part that cannot be had is noted in the log, not an error.
 pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
     run_logged(&mut cargo(["fetch", "--locked"]), log, STEP_MAX)?;
-    let parts: [(&str, Part); 9] = [
+    let parts: [(&str, Part); 8] = [
         ("system packages", &|log| {
             packages(log, system || in_ci(), system)
         }),
@@ -108,9 +107,6 @@ pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
         ("Java clients, Kafka Streams and Connect", &java_clients),
         ("kafkajs", &foreign::kafkajs),
         ("clients in Go", &foreign::go),
-        ("clients around librdkafka", &|log| {
-            rdkafka::build_suite(log).map(drop)
-        }),
         ("cargo-deny and ruff", &|log| {
             venv(
                 &target().join("tools/venv"),

@@ -320,20 +320,11 @@ fn fmt(run: &Run) -> Result<(), String> {
     all([run.cargo(ours), run.cargo(rdkafka)])
 }
 
-/// A cargo command on the program around librdkafka; skipped by name where it cannot be built.
+/// A cargo command on the program around librdkafka.
 fn on_rdkafka(run: &Run, subcommand: &str, args: &[&str]) -> Result<(), String> {
-    match rdkafka::missing() {
-        None => {
-            let mut command = rdkafka::cargo_on(subcommand);
-            command.args(args);
-            run.cargo(command)
-        }
-        Some(program) if in_ci() => Err(format!("{program} is not installed")),
-        Some(program) => append(
-            &run.log,
-            &format!("skipped suite {subcommand} of rdkafka: {program} is not installed"),
-        ),
-    }
+    let mut command = rdkafka::cargo_without_c(subcommand)?;
+    command.args(args);
+    run.cargo(command)
 }
 
 /// A command that compiles beside the tests. Cargo locks the folder that it builds in, so these
@@ -345,7 +336,9 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
 }
 
 fn sim(run: &Run, mode: &str) -> Result<(), String> {
-    run.cargo(beside_tests("test", &[mode, "-p", "chronik-sim"]))
+    let mut test = beside_tests("test", &[mode, "-p", "chronik-sim"]);
+    test.envs(run.is_full.then_some(("SIM_ALL_SEEDS", "1")));
+    run.cargo(test)
 }
 
 fn simulator(run: &Run, args: &[&str]) -> Result<(), String> {

@@ -7,6 +7,17 @@ mod transactions;
 use chronik_sim::{Report, Variant, cluster_scenario, node_scenario};
 use tracing::Level;
 
+/// Whether the tests run all their seeds, as in `cargo xtask verify --full`.
+fn is_full() -> bool {
+    std::env::var_os("SIM_ALL_SEEDS").is_some()
+}
+
+/// The seeds of a test: the first `count`, or all of them in a full run.
+fn seeds(count: usize, all: impl IntoIterator<Item = u64>) -> impl Iterator<Item = u64> {
+    all.into_iter()
+        .take(if is_full() { usize::MAX } else { count })
+}
+
 fn node(seed: u64, variant: Variant) -> Report {
     node_scenario::run(seed, variant, Level::INFO)
 }
@@ -65,12 +76,16 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_1_to_10() {
 
 #[test]
 fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() {
-    assert_nodes_clean(11..=20);
+    assert_nodes_clean(seeds(2, 11..=20));
 }
 
-/// Runs the seeds, and further ones until the rare events below have occurred: which seeds have them
-/// changes with every change of timing. All seeds that run must be clean.
+/// Runs the first three seeds. A full run takes all, and further ones until the rare events below have
+/// occurred: which seeds have them changes with every change of timing. All that run must be clean.
 fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
+    if !is_full() {
+        let run = |seed| assert_clean("cluster", seed, &cluster(seed));
+        return seeds.take(3).for_each(run);
+    }
     let further = seeds.start() + 1000..=seeds.end() + 1000;
     let (mut snapshots, mut compacted, mut large) = (0, false, false);
     let mut unseen = vec![

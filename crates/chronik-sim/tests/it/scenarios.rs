@@ -56,7 +56,7 @@ fn assert_clean(seed: u64, report: &Report) {
 }
 
 fn on_three(seeds: RangeInclusive<u64>, steps: impl Fn(&mut Nodes<'_, '_>) -> Result<(), Stuck>) {
-    for seed in seeds {
+    for seed in crate::seeds(1, seeds) {
         run(seed, 3, Level::INFO, &steps);
     }
 }

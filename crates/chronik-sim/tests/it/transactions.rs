@@ -5,14 +5,19 @@ use std::ops::RangeInclusive;
 use chronik_sim::{Report, cluster_scenario};
 use tracing::Level;
 
-use crate::{assert_clean, assert_repeats};
+use crate::{assert_clean, assert_repeats, is_full};
 
 fn run(seed: u64) -> Report {
     cluster_scenario::transactions::run(seed, None, Level::INFO)
 }
 
-/// Runs the seeds, and further ones until the log has shown each of the events.
+/// Runs the first two seeds. A full run takes all, and further ones until the log has shown each event.
 fn assert_seeds_clean(seeds: RangeInclusive<u64>) {
+    if !is_full() {
+        return seeds
+            .take(2)
+            .for_each(|seed| assert_clean("transactions", seed, &run(seed)));
+    }
     let further = seeds.start() + 1000..=seeds.end() + 1000;
     let mut unseen = vec![
         "/32766 in V2",

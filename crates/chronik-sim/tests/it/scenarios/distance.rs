@@ -36,7 +36,7 @@ fn a_controller_that_is_too_far_from_both_others_makes_way_for_one_of_them() {
 #[test]
 fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_are_told_how_far() {
     // Seeds with the usual session.
-    for seed in [4, 8, 12] {
+    for seed in crate::seeds(1, [4, 8, 12]) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.set("chronik.quorum.round.trip.max.ms", "250");
             for node in ALL {

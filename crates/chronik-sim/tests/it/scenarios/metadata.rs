@@ -20,7 +20,7 @@ use super::{
 
 #[test]
 fn s02_a_broker_registers_once_in_each_life_also_while_the_controller_is_replaced() {
-    for seed in 1..=5 {
+    for seed in crate::seeds(1, 1..=5) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.start_all()?;
             for _ in 0..2 {
@@ -137,7 +137,7 @@ const MADE: &str = "the topic is made, and all nodes show it";
 #[test]
 fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same_topics() {
     // The first of these keeps its whole metadata log, the others trim it after every 2 KiB.
-    for seed in 1..=3 {
+    for seed in crate::seeds(2, 1..=3) {
         let report = run(seed, 3, Level::TRACE, |nodes| {
             nodes.start_all()?;
             let addresses = nodes.addresses();

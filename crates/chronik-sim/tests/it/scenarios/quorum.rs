@@ -46,7 +46,7 @@ fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
 #[test]
 fn a_lost_majority_is_recovered_and_the_old_voters_are_refused() {
     // Seeds with `min.insync.replicas=1`.
-    for seed in [3, 6, 9, 12, 15, 18] {
+    for seed in crate::seeds(2, [3, 6, 9, 12, 15, 18]) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.start_all()?;
             write_to(nodes, "before")?;
