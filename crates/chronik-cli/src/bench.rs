@@ -64,7 +64,7 @@ fn workload_command(workload: Workload) -> Command {
         .args(args::of(workload))
 }
 
-pub(crate) fn run(args: &ArgMatches) -> Outcome {
+pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     let (name, args) = args.subcommand().unwrap_or_else(|| (DEFAULT.name(), args));
     let Some(workload) = Workload::ALL
         .into_iter()
@@ -83,11 +83,14 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     cluster::run(async {
         let mut report = match fault_after {
             Some(after) if !args.contains_id("command") => {
-                on_local_cluster(args, &options, after, &Signals::install()?).await?
+                let mut report =
+                    on_local_cluster(args, &options, after, &Signals::install()?).await?;
+                report.broker.version = format!("Chronik {version}");
+                report
             }
             _ => on_cluster(args, &options, fault_after).await?,
         };
-        report.bench_version = super::version().to_owned();
+        report.bench_version = version.to_owned();
         let written = html.map_or(Ok(()), |file| file.write(&report.to_html()));
         print(&report, args.get_flag("json"))?;
         match report.passed {
@@ -158,9 +161,7 @@ async fn on_local_cluster(
         let topic = new_topic(args, &client);
         topic.create(&client).await.map_err(cluster::explain)?;
         let fault = Some((fault_after, Fault::Kill(&mut local)));
-        let mut report = measure(args, &client, &topic, options, fault).await?;
-        report.broker.version = format!("Chronik {}", super::version());
-        Ok(report)
+        measure(args, &client, &topic, options, fault).await
     };
     signals.unless(1, Box::pin(work)).await
 }

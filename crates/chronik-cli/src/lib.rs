@@ -168,7 +168,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args, server),
         Some(("tls", args)) => tls::run(args),
-        Some(("bench", args)) => bench::run(args),
+        Some(("bench", args)) => bench::run(args, server.version),
         Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args, command(server.version)),
         Some(("man", args)) => man::run(args, command(server.version)),

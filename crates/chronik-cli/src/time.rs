@@ -40,7 +40,7 @@ pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
         return Ok(now.saturating_sub(before));
     }
     let mut endings = ["", "Z", ":00Z", "T00:00:00Z"].iter();
-    let time = endings.find_map(|ending| rfc3339(&format!("{text}{ending}")));
+    let time = endings.find_map(|ending| parse_rfc3339(&format!("{text}{ending}")));
     time.ok_or_else(|| {
         format!(
             "{text:?} is not a valid time: use a date (2026-11-21), RFC 3339 (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
@@ -49,7 +49,7 @@ pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
 }
 
 /// Digits below a millisecond are truncated, and a leap second counts as the second after it.
-fn rfc3339(text: &str) -> Option<i64> {
+fn parse_rfc3339(text: &str) -> Option<i64> {
     // chrono would also accept U+2212 as the sign of the zone, which RFC 3339 does not.
     let time = DateTime::parse_from_rfc3339(text).ok();
     let time = time.filter(|_| text.is_ascii())?;

@@ -9,10 +9,11 @@ use chronik_controller::{
 };
 use chronik_io::fs::RealDisk;
 use chronik_io::{Clock, Exit, ExitCode, Rng};
-use chronik_settings::Source;
+use chronik_settings::{Source, features};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::metadata::broker_sessions::BrokerSessions;
 
 /// For whatever a busy machine takes.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -72,7 +73,12 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
 
     // As if it had yet to be unfenced.
     let sessions = Arc::new(BrokerSessions::new(broker.config.broker_sessions));
-    let broker_epoch = tokio::spawn(lifecycle::run(broker, node.raft.clone(), sessions));
+    let broker_epoch = tokio::spawn(lifecycle::run(
+        broker,
+        Arc::clone(&node.previous_run),
+        node.raft.clone(),
+        sessions,
+    ));
     let code = tokio::time::timeout(DEADLINE, ended.recv()).await;
     assert_eq!(code.unwrap(), Some(ExitCode::Replaced));
     broker_epoch.abort();

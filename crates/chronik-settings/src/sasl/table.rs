@@ -5,7 +5,7 @@ use super::super::{Kind, Setting, plain};
 const INT_MAX: i64 = i32::MAX as i64;
 const POSITIVE: Kind = Kind::Int(1, i64::MAX);
 
-pub(in crate::settings) const SETTINGS: &[Setting] = &[
+pub(crate) const SETTINGS: &[Setting] = &[
     plain(
         "sasl.enabled.mechanisms",
         "SCRAM-SHA-256,SCRAM-SHA-512",

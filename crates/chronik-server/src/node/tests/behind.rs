@@ -1,6 +1,7 @@
 //! A node that leads a partition, and hears of it after its clients.
 
 use std::pin::pin;
+use std::sync::OnceLock;
 
 use chronik_controller::{CreatableTopic, CreateTopics};
 use chronik_protocol::generated as m;

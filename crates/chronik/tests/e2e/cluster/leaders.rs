@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use chronik_client::{Connection, NewTopic};
 use chronik_protocol::{Codec, generated as m};
 use chronik_types::{ErrorCode, Uuid};
-use rustix::process::Signal;
 
 use super::{Cluster, Partition, Told, in_time, pause, topic};
 use crate::wire;
