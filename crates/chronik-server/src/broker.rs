@@ -1,6 +1,6 @@
 //! What every request may use of its node.
 //!
-//! Constructed once, in `node.rs`; nothing in it is filled in later.
+//! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
 
 pub(crate) mod authentication;
 mod authorization;

@@ -1,6 +1,6 @@
 //! The node: listeners, the APIs, partitions on this node, the controller, start-up and shutdown.
 //!
-//! Thin shells around the pure crates. `node.rs` constructs everything in the order of
+//! Thin shells around the pure crates. `node/construct.rs` constructs everything in the order of
 //! dependencies; no stage waits for consensus. Absent: flags and the environment (the binary).
 
 mod api;

@@ -44,16 +44,16 @@ const TIDY: Stage = Stage {
 const CLIPPY: Stage = Stage {
     name: "clippy",
     about: "no warning in any target",
-    after: &["build", "test"],
+    after: &["build", "simbuild"],
     is_long: false,
     minutes_max: 25,
     run: clippy,
 };
 
-/// Downloads overlap the builds. No compiler runs beside the process tests: they use session timeouts
-/// of two seconds, which a sync behind a compiler's writes can exceed. The simulation writes nothing,
-/// and takes the CPU time that they leave. Then the client suites run, and clippy fills
-/// the gaps at low priority. Timed runs come last, on a quiet machine.
+/// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
+/// two seconds, which a sync behind a linker's writes can exceed. The simulation and clippy write
+/// little, and take at low priority the CPU time that those tests leave. Then the client suites run.
+/// Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -140,7 +140,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "chaos",
         about: "third-party clients under faults: a minute; with --full, 30 minutes",
-        after: &["setup", "build", "test", "cluster", "clients"],
+        after: &["setup", "build", "test", "clients"],
         is_long: false,
         minutes_max: 45,
         run: chaos,
