@@ -40,6 +40,7 @@ pub struct TimestampBounds {
 }
 
 impl TimestampBounds {
+    #[inline]
     pub fn contains(&self, timestamp: i64, now: i64) -> bool {
         timestamp >= now.saturating_sub(self.before_ms)
             && timestamp <= now.saturating_add(self.after_ms)
