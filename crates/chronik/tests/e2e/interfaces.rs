@@ -1,23 +1,39 @@
-//! The interface promise: everything that commit 67ca4b9 offered is still accepted.
+//! The interface promise: everything that an earlier release offered is still accepted.
+//!
+//! `tests/data/list_interfaces.py` writes the list of a release, on nodes that it prepares as
+//! these tests do.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
+use std::slice::from_ref;
 
-use chronik_client::Connection;
+use chronik_client::{
+    Client, Connection, ProducerRecord, TransactionOptions, TransactionalProducer,
+};
 use chronik_protocol::generated::ApiVersionsRequest;
+use chronik_testkit::http::get_ok;
+use chronik_types::{PartitionId, TransactionVersion};
 use serde_json::Value;
 
 use crate::node::{BINARY, Node, data_dir};
 
-const STORED: &str = include_str!("../data/interfaces-67ca4b9.txt");
+/// The preview, and release 0.1.0.
+const LISTS: [&str; 2] = [
+    include_str!("../data/interfaces-67ca4b9.txt"),
+    include_str!("../data/interfaces-58fd2c22.txt"),
+];
 
-/// The rows of a section: what stands before the colon, and the words after it.
-fn section(name: &str) -> Vec<(&'static str, Vec<&'static str>)> {
-    let (_, rest) = STORED.split_once(&format!("\n[{name}]")).unwrap();
-    let rows = rest.lines().skip(1).take_while(|line| !line.is_empty());
-    let rows = rows.map(|row| {
+/// What stands before the colon, and the words after it.
+type Row = (&'static str, Vec<&'static str>);
+
+/// The rows of a section in all lists, in their order and without repetitions.
+fn section(name: &str) -> Vec<Row> {
+    let header = format!("\n[{name}]");
+    let sections = LISTS.iter().filter_map(|list| list.split_once(&header));
+    let lines = sections.flat_map(|(_, rest)| rest.lines().skip(1).take_while(|l| !l.is_empty()));
+    let mut seen = BTreeSet::new();
+    let rows = lines.filter(|line| seen.insert(*line)).map(|row| {
         let split = row.split_once(": ");
         let (name, words) = split.unwrap_or_else(|| (row.trim_end_matches(':'), ""));
         (name, words.split_whitespace().collect())
@@ -32,19 +48,39 @@ fn run(command: &mut Command) -> (Option<i32>, String) {
     (status.code(), String::from_utf8(stderr).unwrap())
 }
 
+/// The flags and variables that a command's help lists.
+fn listed_options(help: &str) -> BTreeSet<&str> {
+    // A description that wraps is indented further than a flag.
+    let lines = help.lines().filter(|line| !line.starts_with("       "));
+    let flags = lines.flat_map(|line| {
+        let words = line.split([' ', ',']).filter(|word| !word.is_empty());
+        words.take_while(|word| word.starts_with('-'))
+    });
+    let variables = help.split("[env:").skip(1);
+    let variables = variables.filter_map(|rest| rest.trim_start().split(['=', ']']).next());
+    flags.chain(variables).collect()
+}
+
 #[test]
-fn every_command_and_flag_is_accepted() {
-    for (command, flags) in section("commands") {
+fn every_command_flag_and_variable_is_accepted() {
+    for (command, options) in section("commands") {
         // With `--help` the command line is parsed and nothing runs.
         let parse = |flag: &[&str]| {
-            let words = command.split(' ').skip(1);
-            run(Command::new(BINARY).args(words).args(flag).arg("--help"))
+            let mut parse = Command::new(BINARY);
+            parse.args(command.split(' ').skip(1)).args(flag);
+            parse.arg("--help").output().unwrap()
         };
-        let is_unknown = |flag| parse(&[flag]).1.contains("unexpected argument");
-        assert_eq!(parse(&[]), (Some(0), String::new()), "{command}");
-        assert!(is_unknown("--no-such-flag"), "{command}");
-        for flag in flags {
-            assert!(!is_unknown(flag), "{command} {flag}");
+        let is_unknown =
+            |flag| String::from_utf8_lossy(&parse(&[flag]).stderr).contains("unexpected argument");
+        let help = parse(&[]);
+        assert!(help.status.success(), "{command}");
+        let help = String::from_utf8(help.stdout).unwrap();
+        let listed = listed_options(&help);
+        // The help does not list aliases.
+        for option in options.into_iter().filter(|it| !listed.contains(it)) {
+            let is_alias = option.starts_with('-') && !is_unknown(option);
+            assert!(is_alias, "{command} {option}");
+            assert!(is_unknown("--no-such-flag"), "{command}");
         }
     }
 }
@@ -93,43 +129,24 @@ fn json_keys(text: &str) -> BTreeSet<String> {
     keys
 }
 
-#[tokio::test]
-async fn every_json_key_route_metric_and_api_version_is_served() {
-    let dir = data_dir();
-    let node = Node::start(dir.path());
-    let command = |line: &str| node.command(&line.split(' ').collect::<Vec<_>>());
-    let create = "topic create t --config retention.ms=86400000";
-    assert_eq!(command(create).0, Some(0));
-    // It fails this time, which gives the error counter a series.
-    assert_eq!(command(create).0, Some(1));
-    let mut produce = Command::new(BINARY);
-    produce.args(["produce", "t", "--bootstrap", &node.kafka]);
-    let mut produce = produce.stdin(Stdio::piped()).spawn().unwrap();
-    produce.stdin.take().unwrap().write_all(b"a\n").unwrap();
-    assert!(produce.wait().unwrap().success());
-    let commit = command("group reset-offsets g --topic t --to earliest --execute");
-    assert_eq!(commit.0, Some(0), "{}", commit.1);
+/// Runs the commands of a section in `dir`, and checks the keys of their output.
+fn check_json(name: &str, dir: &Path, variables: &[(&str, &str)]) {
+    for (line, keys) in section(name) {
+        let mut command = Command::new(BINARY);
+        command.args(line.split(' ')).current_dir(dir);
+        command.env("XDG_CONFIG_HOME", dir);
+        let output = command.envs(variables.iter().copied()).output().unwrap();
+        let found = json_keys(std::str::from_utf8(&output.stdout).unwrap());
+        let error = String::from_utf8_lossy(&output.stderr);
+        for key in keys {
+            assert!(found.contains(key), "{line}: no {key} in {found:?} {error}");
+        }
+    }
+}
 
-    for (line, keys) in section("json") {
-        let mut json = Command::new(BINARY);
-        json.args(line.split(' '))
-            .args(["--bootstrap", &node.kafka]);
-        let found = json_keys(std::str::from_utf8(&json.output().unwrap().stdout).unwrap());
-        for key in keys {
-            assert!(found.contains(key), "{line}: {key} is not in {found:?}");
-        }
-    }
-    for (path, keys) in section("routes") {
-        let body = chronik_testkit::http::get_ok(&node.http, path).unwrap();
-        for key in keys {
-            assert!(
-                json_keys(&body).contains(key),
-                "{path}: {key} is not in {body}"
-            );
-        }
-    }
+fn check_metrics(name: &str, node: &Node) {
     let metrics = node.metrics();
-    for (name, labels) in section("metrics") {
+    for (name, labels) in section(name) {
         let series = metrics.select(name);
         let series = series.first().expect(name);
         for label in labels {
@@ -137,6 +154,64 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
             assert!(names.any(|(name, _)| name == label), "{name}: {label}");
         }
     }
+}
+
+fn check_routes(node: &Node) {
+    for (path, keys) in section("routes") {
+        let body = get_ok(&node.http, path).unwrap();
+        for key in keys {
+            assert!(json_keys(&body).contains(key), "{path}: no {key} in {body}");
+        }
+    }
+    let description = get_ok(&node.http, "/api/v1/openapi.json").unwrap();
+    let description: Value = serde_json::from_str(&description).unwrap();
+    for (path, methods) in section("console") {
+        for method in methods {
+            let operation = &description["paths"][path][method];
+            assert!(operation.is_object(), "{method} {path}");
+        }
+    }
+}
+
+/// Opens the transaction `x` on topic `t`, in the protocol whose writes the leader verifies.
+async fn open_transaction(node: &Node) -> TransactionalProducer {
+    let client = Client::connect(from_ref(&node.kafka)).await.unwrap();
+    let options = TransactionOptions {
+        protocol: Some(TransactionVersion::V1),
+        ..TransactionOptions::default()
+    };
+    let producer = TransactionalProducer::init(client, "x", options);
+    let mut producer = producer.await.unwrap();
+    let record = ProducerRecord {
+        timestamp: chronik_verify::content::now(),
+        ..ProducerRecord::default()
+    };
+    let delivery = producer.send("t", PartitionId::new(0), record).await;
+    delivery.unwrap().await.unwrap();
+    producer
+}
+
+#[tokio::test]
+async fn every_json_key_route_metric_and_api_version_is_served() {
+    let dir = data_dir();
+    let no_delay = ["--set", "group.initial.rebalance.delay.ms=0"];
+    let node = Node::start_with(&dir.path().join("data"), &no_delay);
+    let create = "topic create t --config retention.ms=86400000";
+    node.run(create, "");
+    // It fails this time, which gives the error counter a series.
+    let again = node.command(&create.split(' ').collect::<Vec<_>>());
+    assert_eq!(again.0, Some(1));
+    node.run("produce t", "a\n");
+    node.run("group reset-offsets g --topic t --to earliest --execute", "");
+    let _producer = open_transaction(&node).await;
+
+    check_routes(&node);
+    let addresses = [
+        ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
+        ("CHRONIK_HTTP_LISTENER", node.http.as_str()),
+    ];
+    check_json("json", dir.path(), &addresses);
+    check_metrics("metrics", &node);
     let openmetrics = "content-type: application/openmetrics-text; version=1.0.0";
     assert!(node.get("/metrics").contains(openmetrics));
 
@@ -150,6 +225,47 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
         let api = served.api_keys.iter().find(|api| api.api_key == key);
         let is_served = api.is_some_and(|api| api.min_version <= min && api.max_version >= max);
         assert!(is_served, "API {key}, versions {min} to {max}: {api:?}");
+    }
+
+    drop(connection);
+    assert_eq!(node.terminate(), Some(0));
+    std::fs::write(dir.path().join("empty"), "").unwrap();
+    check_json("stopped json", dir.path(), &[]);
+}
+
+#[test]
+fn every_json_key_and_metric_of_a_secured_node_is_served() {
+    let dir = data_dir();
+    let password = dir.path().join("password");
+    std::fs::write(&password, "a password").unwrap();
+    let settings = [
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        &format!("chronik.admin.password.file={}", password.display()),
+        "chronik.http.metrics.open=true",
+        "delegation.token.secret.key=the-key-of-the-tokens",
+    ];
+    let settings = settings.map(|setting| ["--set", setting]).concat();
+    let data = dir.path().join("data");
+    let node = Node::start_on("SASL_PLAINTEXT://127.0.0.1:0", &data, &settings);
+    let login = [
+        ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
+        ("CHRONIK_SASL_USERNAME", "admin"),
+        ("CHRONIK_SASL_PASSWORD_FILE", "password"),
+    ];
+    check_json("secured json", dir.path(), &login);
+    check_metrics("secured metrics", &node);
+}
+
+/// The nodes of the other tests have no series of these metrics.
+#[test]
+fn every_other_metric_is_still_documented_with_its_labels() {
+    let page = chronik_testkit::repository_file("docs/metrics.md");
+    for (name, labels) in section("documented metrics") {
+        let (_, rest) = page.split_once(&format!("`{name}{{")).expect(name);
+        let (listed, _) = rest.split_once('}').unwrap();
+        for label in labels {
+            assert!(listed.split(',').any(|it| it == label), "{name}: {label}");
+        }
     }
 }
 

@@ -1,15 +1,17 @@
-//! A data directory of every disk format there was: the node of today starts on it and its clients
-//! read what they read then. `tests/samples/make.sh` makes the sample of a new format; an old one
-//! is never made again.
+//! The data directories of earlier releases: this node starts on each, and its clients read what
+//! they read then. The scripts in `tests/samples` make a sample; an existing one is never made again.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::slice::from_ref;
 
 use chronik_client::{Client, TransactionalProducer};
+use chronik_testkit::Launcher;
 use chronik_types::TransactionVersion;
+use serde_json::Value;
+use tempfile::TempDir;
 
-use crate::node::{Node, data_dir};
+use crate::node::{BINARY, Node, data_dir};
 
 fn run(program: &str, arguments: &[&str], node: Option<&Node>) -> String {
     let mut command = Command::new(program);
@@ -35,13 +37,17 @@ fn read(node: &Node, topic: &str) -> Vec<String> {
     lines
 }
 
+fn unpack(name: &str) -> TempDir {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
+    let (sample, dir) = (samples.join(name), data_dir());
+    let to = dir.path().to_str().unwrap();
+    run("tar", &["-xzf", sample.to_str().unwrap(), "-C", to], None);
+    dir
+}
+
 #[test]
 fn a_directory_of_disk_format_1_is_read_and_written_on() {
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
-    let dir = data_dir();
-    let to = dir.path().to_str().unwrap();
-    let sample = samples.join("format-1.tar.gz");
-    run("tar", &["-xzf", sample.to_str().unwrap(), "-C", to], None);
+    let dir = unpack("format-1.tar.gz");
     let data = dir.path().join("data");
     // The records are of the day the sample was made.
     let settings = dir.path().join("chronik.toml");
@@ -77,4 +83,92 @@ fn a_directory_of_disk_format_1_is_read_and_written_on() {
     assert!(refused.contains("chronik cluster upgrade"), "{refused}");
     run(chronik, &["cluster", "upgrade"], Some(&node));
     assert_eq!(init().unwrap(), TransactionVersion::V2);
+}
+
+/// A node on the sample of `make_secured.py`, which is unpacked in `dir`.
+struct Secured<'a> {
+    node: Node,
+    dir: &'a Path,
+}
+
+impl<'a> Secured<'a> {
+    fn start(dir: &'a Path) -> Self {
+        let mut launcher = Launcher::new(BINARY, dir.join("data"));
+        launcher.listen("SASL_SSL://127.0.0.1:0");
+        launcher.args([Path::new("--config"), &dir.join("chronik.toml")]);
+        launcher.setting("ssl.keystore.location", dir.join("pki/node-localhost.pem"));
+        launcher.setting("ssl.truststore.location", dir.join("pki/ca.pem"));
+        let node = Node(launcher.start().unwrap());
+        Self { node, dir }
+    }
+
+    /// Runs a command with the user's password, unless `line` has another login.
+    fn try_as(&self, user: &str, line: &str) -> Output {
+        let mut command = Command::new(BINARY);
+        command.args(line.split(' ')).current_dir(self.dir);
+        command.args(["-b", &self.node.kafka, "--tls-ca", "pki/ca.pem"]);
+        command.env("CHRONIK_SASL_USERNAME", user);
+        command.env("CHRONIK_SASL_PASSWORD_FILE", format!("{user}.secret"));
+        command.output().unwrap()
+    }
+
+    /// The lines of JSON that a command prints.
+    #[track_caller]
+    fn json_as(&self, user: &str, line: &str) -> Value {
+        let output = self.try_as(user, &format!("{line} --json"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{line}: {error}");
+        let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+        lines.map(Result::unwrap).collect()
+    }
+}
+
+/// Whether `now` equals `then`, except for keys that a later release has added.
+fn is_unchanged(then: &Value, now: &Value) -> bool {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => then
+            .iter()
+            .all(|(key, then)| now.get(key).is_some_and(|now| is_unchanged(then, now))),
+        (Value::Array(then), Value::Array(now)) => {
+            then.len() == now.len() && then.iter().zip(now).all(|(a, b)| is_unchanged(a, b))
+        }
+        _ => then == now,
+    }
+}
+
+#[test]
+fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
+    const LEDGER: &str = "consume ledger --from-beginning --isolation-level read_committed";
+    let dir = unpack("release-0.1.0.tar.gz");
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    run(BINARY, &["tls", "init", "--dir", &path("pki")], None);
+    let expected = std::fs::read_to_string(path("expected.json")).unwrap();
+    let expected: Value = serde_json::from_str(&expected).unwrap();
+    let secured = Secured::start(dir.path());
+
+    // The open transaction has timed out, unless this machine's clock is behind the sample's date.
+    secured.try_as("alice", "txn abort ledger-open --yes");
+    let read = secured.json_as("alice", &format!("{LEDGER} --follow --count 8 --timeout 60s"));
+    assert_eq!(read[7]["value"], "behind", "{read}");
+    for (line, then) in expected.as_object().unwrap() {
+        let now = secured.json_as("admin", line);
+        assert!(is_unchanged(then, &now), "{line}: {then} became {now}");
+    }
+    // The open transaction had the offset 4.
+    let group = secured.json_as("alice", "group describe billing");
+    assert_eq!(group[0]["partitions"][0]["offset"], 3, "{group}");
+
+    let denied = secured.try_as("alice", "topic describe table");
+    let denied = String::from_utf8_lossy(&denied.stderr);
+    assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
+    let token = expected["user token list"][0][0]["id"].as_str().unwrap();
+    let login = format!("--sasl-delegation-token --sasl-username={token} --sasl-password-file token.secret");
+    secured.json_as("alice", &format!("topic describe ledger {login}"));
+
+    let written = secured.try_as("alice", "produce ledger --file alice.secret");
+    assert!(written.status.success(), "{written:?}");
+    assert_eq!(secured.node.terminate(), Some(0));
+    run(BINARY, &["log", "check", &path("data")], None);
+    let read = Secured::start(dir.path()).json_as("alice", LEDGER);
+    assert_eq!(read.as_array().unwrap().len(), 9, "{read}");
 }

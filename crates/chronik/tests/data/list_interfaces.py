@@ -1,0 +1,283 @@
+"""Prints the stored list of a release: list_interfaces.py CHRONIK SOURCE >interfaces-COMMIT.txt
+
+CHRONIK is the release's binary and SOURCE a checkout of its commit. Run it with the Python of target/clients/venv.
+tests/e2e/interfaces.rs prepares its nodes as this script does, and runs the rows of each section in order.
+"""
+
+import contextlib
+import json
+import os
+import re
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+from confluent_kafka import Producer
+
+CHRONIK, SOURCE = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve()
+CODE = "".join(map(Path.read_text, SOURCE.glob("crates/*/src/**/*.rs")))
+# The help does not show them.
+ALIASES = sorted(
+    {f"-{short}" if short else f"--{long}" for long, short in re.findall(r"alias\((?:\"([\w-]+)\"|'(\w)')", CODE)}
+)
+
+OPEN = """topic list
+topic describe t
+consume t --from-beginning --count 1
+topic create u --partitions 2
+topic alter u --partitions 3
+topic trim u --before -1d --dry-run
+topic delete u --force
+group list
+group describe g
+group describe g --events
+group reset-offsets g --topic t --to earliest
+group reset-offsets h --topic t --to earliest --execute
+group delete h
+txn list
+txn describe x
+txn find-hanging --all
+txn abort x --yes
+cluster status
+cluster add-voter 1
+cluster undrain 1
+cluster maintenance 1 off
+cluster rebalance --dry-run
+cluster reassign t --partition 0 --replicas 1 --dry-run
+cluster moves
+cluster can-restart 1
+cluster upgrade
+cluster elect-leaders
+config describe --topic t
+config set --topic t max.message.bytes=1000000
+config unset --topic t max.message.bytes
+config reference
+health
+tls init
+profile set p --bootstrap 127.0.0.1:9092
+profile list
+profile use p
+profile delete p
+bench mixed --records 100 --warmup 0s --partitions 1
+bench txn --records 100 --warmup 0s --partitions 1
+verify --duration 1s --partitions 1 --groups 1 --consumers 1""".splitlines()
+STOPPED = """log check data
+log dump data/t-0/00000000000000000000.log
+config check empty
+config import empty""".splitlines()
+SECURED = """user create alice --password-file password
+user set-password alice --password-file password
+user list
+user token create --hmac-file hmac
+user token list
+acl add --principal User:alice --producer --topic t
+acl list
+acl check --principal User:alice --operation write --topic t
+acl remove --principal User:alice
+quota set --user admin request_percentage=1000
+quota set --user alice producer_byte_rate=1MB
+quota list
+quota delete --user alice
+user delete alice""".splitlines()
+ROUTES = """/livez /readyz /caught-up /caught-up/1 /metrics /groups /groups/g / /api/v1/session /api/v1/cluster
+/api/v1/traffic /api/v1/topics /api/v1/topics/t /api/v1/topics/t/configs /api/v1/groups /api/v1/group?name=g
+/api/v1/replicas /api/v1/transactions /api/v1/denials /api/v1/users /api/v1/quotas""".split()
+SECURITY = [
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "chronik.admin.password.file=password",
+    "chronik.http.metrics.open=true",
+    "delegation.token.secret.key=the-key-of-the-tokens",
+]
+# For settings whose default cannot be written down, in the order in which they are tried.
+VALUES = ["", "1", "127.0.0.1:9192", "1@127.0.0.1:9192", "a-value-of-16-bytes"]
+
+
+def run(line: str, check: bool = True, stdin: str = "", **variables: str) -> subprocess.CompletedProcess:
+    done = subprocess.run(
+        [CHRONIK, *line.split()], input=stdin, capture_output=True, text=True, env=os.environ | variables
+    )
+    assert not check or done.returncode == 0, f"{line}: {done.stderr}"
+    return done
+
+
+def section(name: str, about: str, rows: dict) -> None:
+    print(f"\n[{name}] # {about}")
+    for key, words in rows.items():
+        print(" ".join([f"{key}:", *words]).rstrip())
+
+
+def is_unknown(path: str, flag: str) -> bool:
+    return "unexpected argument" in run(f"{path} {flag} --help", check=False).stderr
+
+
+def commands(path: str = "") -> dict:
+    text = run(f"{path} --help").stdout
+    listed = re.findall(r"(?m)^ {2,6}(?:(-\w), )?(--[\w-]+)", text)
+    words = [flag for pair in listed for flag in pair if flag]
+    # A command whose argument may begin with a hyphen accepts any flag.
+    if is_unknown(path, "--no-such-flag"):
+        words += [alias for alias in ALIASES if alias not in words and not is_unknown(path, alias)]
+    rows = {f"chronik {path}".strip(): words + re.findall(r"\[env:\s+(\w+)", text)}
+    below = re.search(r"(?ms)^Commands:\n(.*?)\n\n", text)
+    for name in re.findall(r"(?m)^  (\w[\w-]*)", below[1] if below else ""):
+        if name != "help":
+            rows |= commands(f"{path} {name}".strip())
+    return rows
+
+
+def settings() -> dict:
+    def is_valid(name: str, variable: str, value: str) -> bool:
+        Path("one.toml").write_text(f"{json.dumps(name)} = {json.dumps(value)}\n")
+        results = [run("config check one.toml", False), run("config check empty", False, **{variable: value})]
+        return " " not in value and all((done.returncode, done.stderr) == (0, "") for done in results)
+
+    rows = {}
+    for block in re.split(r"\n(?=\S)", run("config reference").stdout):
+        name, fields = block.split()[0], dict(re.findall(r"(?m)^  (\w+): +(.*)", block))
+        default = fields.get("default", "none")
+        values = [*VALUES, default] if default == "none" else [default, *VALUES]
+        value = next(value for value in values if is_valid(name, fields["variable"], value))
+        rows[name] = [fields["variable"], value]
+    return rows
+
+
+def keys(value: object, prefix: str = "") -> set[str]:
+    """The paths of all keys; an array adds nothing to a path."""
+    if isinstance(value, list):
+        return {path for item in value for path in keys(item, prefix)}
+    if isinstance(value, dict):
+        return {path for key, item in value.items() for path in [prefix + key, *keys(item, f"{prefix}{key}.")]}
+    return set()
+
+
+def outputs(lines: list[str], variables: dict) -> dict:
+    rows = {}
+    for line in lines:
+        done = run(f"{line} --json", check=False, **variables)
+        assert done.stdout, f"{line}: {done.stderr}"
+        rows[f"{line} --json"] = sorted(keys([json.loads(text) for text in done.stdout.splitlines()]))
+    return rows
+
+
+def get(url: str) -> str:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url) as response:
+        return response.read().decode()
+
+
+def metrics(http: str) -> dict:
+    rows = {}
+    for name, labels in re.findall(r"(?m)^(\w+)(\{.*\})? ", get(f"{http}/metrics")):
+        rows.setdefault(name, sorted(re.findall(r'(\w+)="', labels)))
+    return dict(sorted(rows.items()))
+
+
+def apis(address: str) -> dict:
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port))) as connection:
+        connection.sendall(struct.pack(">ihhih", 10, 18, 0, 1, -1))
+        stream = connection.makefile("rb")
+        count = struct.unpack(">iihi", stream.read(14))[3]
+        return {key: [str(low), str(high)] for key, low, high in struct.iter_unpack(">hhh", stream.read(6 * count))}
+
+
+@contextlib.contextmanager
+def node(data: str, protocol: str, given: list[str]) -> Iterator[tuple[str, str]]:
+    """Yields the addresses of the Kafka listener and the HTTP listener."""
+    words = [CHRONIK, "start", "--data-dir", data, "--listen", f"{protocol}://127.0.0.1:0", "--http", "127.0.0.1:0"]
+    words += [word for setting in given for word in ["--set", setting]]
+    with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            log = ""
+            while 'event="ready"' not in log:
+                line = process.stderr.readline()
+                assert line, log
+                log += line
+            yield re.search(r"kafka=([\d.:]+)", log)[1], re.search(r"http=([\d.:]+)", log)[1]
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+def open_node() -> set[str]:
+    with node("data", "PLAINTEXT", ["group.initial.rebalance.delay.ms=0"]) as (kafka, http):
+        variables, url = {"CHRONIK_BOOTSTRAP": kafka, "CHRONIK_HTTP_LISTENER": http}, f"http://{http}"
+        for is_first in [True, False]:
+            run("topic create t --config retention.ms=86400000", is_first, **variables)
+        run("produce t", stdin="a\n", **variables)
+        run("group reset-offsets g --topic t --to earliest --execute", **variables)
+        producer = Producer({"bootstrap.servers": kafka, "transactional.id": "x", "log_level": 0})
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce("t", b"b")
+        producer.flush()
+        pages = {path: get(url + path) for path in ROUTES}
+        routes = {path: sorted(keys(json.loads(text))) if text[:1] in "[{" else [] for path, text in pages.items()}
+        section("routes", "path: JSON keys", routes)
+        paths = json.loads(get(f"{url}/api/v1/openapi.json"))["paths"]
+        section("console", "path in /api/v1/openapi.json: methods", {path: list(it) for path, it in paths.items()})
+        section("json", "command, with topic t, group g and the open transaction x: keys", outputs(OPEN, variables))
+        served = metrics(url)
+        section("metrics", "series: labels", served)
+        section("apis", "key: lowest and highest version", apis(kafka))
+    section("stopped json", "command, after the node has stopped: keys", outputs(STOPPED, {}))
+    return set(served)
+
+
+def secured_node(known: set[str]) -> set[str]:
+    with node("secured", "SASL_PLAINTEXT", SECURITY) as (kafka, http):
+        login = {"CHRONIK_SASL_USERNAME": "admin", "CHRONIK_SASL_PASSWORD_FILE": "password"}
+        rows = outputs(SECURED, {"CHRONIK_BOOTSTRAP": kafka, **login})
+        section("secured json", "command, as the admin of a node with SASL and ACLs: keys", rows)
+        served = metrics(f"http://{http}")
+        section("secured metrics", "series: labels", {name: it for name, it in served.items() if name not in known})
+    return set(served)
+
+
+def documented_metrics(served: set[str]) -> dict:
+    found = re.findall(r"`(chronik_\w+)(?:\{([\w,]*)\})?`", (SOURCE / "docs/metrics.md").read_text())
+    rest = [(name, labels) for name, labels in sorted(found) if not {name, f"{name}_count"} & served]
+    return {name: labels.split(",") for name, labels in rest}
+
+
+def events() -> dict:
+    page = (SOURCE / "docs/log-events.md").read_text()
+    rows = re.findall(r"(?m)^\| `(\w+)` \| (?:error|warn|info|debug|trace)[^|]*\|([^|]*)\|", page)
+    return {event: re.findall(r"`(\w+)`", fields) for event, fields in rows}
+
+
+def loggers(known: dict) -> dict:
+    rows = {}
+    for crate in ["chronik", "chronik-io", "chronik-log", "chronik-raft", "chronik-server"]:
+        folder = SOURCE / "crates" / crate / "src"
+        for path in sorted(folder.rglob("*.rs")):
+            parts = path.relative_to(folder).with_suffix("").parts
+            code = path.read_text().partition("#[cfg(test)]\nmod tests {")[0]
+            found = sorted(set(re.findall(r'\bevent = "(\w+)"', code)) & set(known))
+            if found and "tests" not in parts:
+                rows["::".join([crate.replace("-", "_"), *parts]).removesuffix("::lib").removesuffix("::main")] = found
+    return rows
+
+
+def main() -> None:
+    print(f"# What {run('--version').stdout.strip()} offered, written by list_interfaces.py.")
+    print("# Every later release must accept all of it (tests/e2e/interfaces.rs). Rows are never changed or removed.")
+    Path("empty").write_text("")
+    Path("password").write_text("a password")
+    section("commands", "command: flags and variables", commands())
+    section("settings", "name: variable, and a value that was valid", settings())
+    served = open_node()
+    served |= secured_node(served)
+    section("documented metrics", "series that those nodes do not have: labels", documented_metrics(served))
+    section("log events", "event: fields", events())
+    section("loggers", "logger: its events", loggers(events()))
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as work, contextlib.chdir(work):
+        os.environ["XDG_CONFIG_HOME"] = work
+        main()
