@@ -95,7 +95,7 @@ mod tests {
             sync_p99_micros: 900,
         };
         let mut outcome = Outcome::default();
-        outcome.judge("size", "below 40 MB", "41 MB", false);
+        outcome.judge("build", "below 360 s", "361 s", false);
         outcome.figure("a | b", "7");
         let finished = Finished {
             name: "binary".to_owned(),
@@ -109,7 +109,7 @@ mod tests {
             page.matches("\n# ").count() + usize::from(page.starts_with("# ")),
             1
         );
-        assert!(page.contains("| binary | size | below 40 MB | 41 MB | **missed** |\n"));
+        assert!(page.contains("| binary | build | below 360 s | 361 s | **missed** |\n"));
         assert!(page.contains("| binary | a \\| b |  | 7 |  |\n"));
         let all = crate::RUNS.iter().map(|run| super::page(run, &[]));
         for page in all {

@@ -1,25 +1,19 @@
-//! The binary's size; in the long form also how long a build from nothing takes.
+//! The binary's size, which has no target; in the long form also how long a build from nothing takes.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::setup::progress;
-use crate::{Failure, Outcome, SLACK, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size};
 
-const BYTES_MAX: u64 = 40_000_000;
 const BUILD_MAX: Duration = Duration::from_secs(360);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let path = setup.chronik();
     let meta = std::fs::metadata(path).map_err(Failure::io(path.display()))?;
-    let bytes = meta.len();
     let mut outcome = Outcome::default();
-    outcome.judge(
-        "size of the binary",
-        "below 40 MB",
-        format!("{:.1} MB", bytes as f64 / 1e6),
-        bytes < BYTES_MAX * u64::from(size.pick(1, SLACK)),
-    );
+    let megabytes = format!("{:.1} MB", meta.len() as f64 / 1e6);
+    outcome.figure("size of the binary with its symbols", megabytes);
     if size == Size::Long {
         let taken = build(setup)?;
         outcome.judge(
