@@ -48,8 +48,8 @@ pub(crate) struct Args {
     /// Try the run itself: small counts, on a real Kafka. A run that it fails is wrong
     #[arg(long, conflicts_with = "again")]
     against_kafka: bool,
-    /// For `upgrade`: start from this binary instead of building the old commit. For `transactions`: compare
-    /// produce and fetch with it
+    /// For `upgrade`: start only from this binary instead of building the earlier releases. For
+    /// `transactions`: compare produce and fetch with it
     #[arg(long, value_name = "PATH", conflicts_with = "against_kafka")]
     old_binary: Option<PathBuf>,
     /// For `cluster`: silent failover, resizing and rebalancing at full size, without Kafka or a page. For
@@ -82,7 +82,10 @@ pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
             return Err("--binary is for `cluster --quick` and `transactions`".to_owned());
         }
         _ if args.against_kafka => on_kafka(args)?,
-        UPGRADE => upgrade_shown(args.old_binary.as_deref())?,
+        UPGRADE if !args.only.is_empty() => {
+            return Err("`upgrade` has no --only: choose a release with --old-binary".to_owned());
+        }
+        UPGRADE => return upgrade_shown(args.old_binary.as_deref()),
         COMPARE => return run_compare(&Compare::of(&args.only)),
         _ => long(args)?,
     };
@@ -198,29 +201,38 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     results.into_iter().collect()
 }
 
-/// The stage of `verify --full`: a rolling upgrade from the old commit. Each step gets `deadline`.
+/// The stage of `verify --full`: a rolling upgrade from each old commit. Each step gets `deadline`.
 pub(crate) fn run_upgrade(log: &Path, deadline: Duration) -> Result<(), String> {
-    run_logged(&mut upgrade(None, log, deadline)?, log, deadline)
+    let mut runs = upgrades(None, log, deadline)?;
+    runs.iter_mut()
+        .try_for_each(|run| run_logged(run, log, deadline))
 }
 
-fn upgrade_shown(old_binary: Option<&Path>) -> Result<Command, String> {
+fn upgrade_shown(old_binary: Option<&Path>) -> Result<(), String> {
     let log = target().join("accept/upgrade-build.log");
     let _ = std::fs::remove_file(&log);
     eprintln!("building; the log is {}", log.display());
-    upgrade(old_binary, &log, UPGRADE_STEP_MAX)
-        .map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))
+    let mut runs = upgrades(old_binary, &log, UPGRADE_STEP_MAX)
+        .map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))?;
+    runs.iter_mut().try_for_each(run_shown_to_end)
 }
 
-/// Builds both binaries; returns the command that upgrades a cluster from one to the other.
-fn upgrade(old_binary: Option<&Path>, log: &Path, deadline: Duration) -> Result<Command, String> {
-    let old = match old_binary {
-        Some(path) => existing(path)?,
-        None => upgrade::old_binary(log, deadline)?,
+/// Builds the binaries; returns the commands that upgrade a cluster from each old one to the new one.
+fn upgrades(given: Option<&Path>, log: &Path, deadline: Duration) -> Result<Vec<Command>, String> {
+    let built = |commit: &&str| upgrade::old_binary(commit, log, deadline);
+    let old: Result<Vec<PathBuf>, String> = match given {
+        Some(path) => existing(path).map(|path| vec![path]),
+        None => upgrade::OLD_COMMITS.iter().map(built).collect(),
     };
+    let old = old?;
     run_logged(&mut build_tested(), log, deadline)?;
-    let mut run = runs(UPGRADE, "debug", None, "work-upgrade", None)?;
-    run.args(["--short", "--old-chronik"]).arg(old);
-    Ok(run)
+    let from = |old: &PathBuf| {
+        let mut run = runs(UPGRADE, "debug", None, "work-upgrade", None)?;
+        run.args(["--short", "--only", upgrade::part_for(old)]);
+        run.arg("--old-chronik").arg(old);
+        Ok(run)
+    };
+    old.iter().map(from).collect()
 }
 
 /// The `accept` program of a profile, on that profile's node unless `binary` is given. It empties its

@@ -1,34 +1,47 @@
-//! The binary that the rolling upgrade test starts from: a fixed commit, built once below
+//! The binaries that the rolling upgrade test starts from: fixed commits, each built once below
 //! `target/upgrade`.
 
 use crate::process::{cargo, command, create_dir, root, run_logged, succeeds, target};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The oldest commit from which a cluster must be upgradable node by node.
-const OLD_COMMIT: &str = "67ca4b9cffb0a00e517f9a131908a8adbac9d80f";
+/// The commits from which a cluster must be upgradable node by node: the preview, and release 0.1.0.
+pub(super) const OLD_COMMITS: [&str; 2] = [
+    "67ca4b9cffb0a00e517f9a131908a8adbac9d80f",
+    "58fd2c2299550bde4f6978e23f2a5c4691e3c68a",
+];
 
-/// Returns the old binary, and builds it first unless it is cached.
-pub(super) fn old_binary(log: &Path, deadline: Duration) -> Result<PathBuf, String> {
+/// The part of the run that starts from this binary. Only the preview has no users.
+pub(super) fn part_for(binary: &Path) -> &'static str {
+    match succeeds(command(binary).args(["user", "--help"])) {
+        true => "secured",
+        false => "preview",
+    }
+}
+
+/// Returns the binary of a commit, and builds it first unless it is cached.
+pub(super) fn old_binary(commit: &str, log: &Path, deadline: Duration) -> Result<PathBuf, String> {
     let folder = target().join("upgrade");
-    let binary = folder.join(format!("chronik-{}", &OLD_COMMIT[..7]));
+    let binary = folder.join(format!("chronik-{}", &commit[..7]));
     if binary.is_file() {
         return Ok(binary);
     }
     let mut exists = command("git");
-    exists.args(["cat-file", "-e", &format!("{OLD_COMMIT}^{{commit}}")]);
+    exists.args(["cat-file", "-e", &format!("{commit}^{{commit}}")]);
     if !succeeds(&mut exists) {
         return Err(format!(
-            "the upgrade test builds commit {OLD_COMMIT}, which is not in {}. In a shallow clone, \
+            "the upgrade test builds commit {commit}, which is not in {}. In a shallow clone, \
              run `git fetch --unshallow`; or run `cargo xtask accept upgrade --old-binary PATH`",
             root().display()
         ));
     }
     let source = folder.join("source");
+    // A build that was interrupted may have left the files of another commit.
+    let _ = std::fs::remove_dir_all(&source);
     create_dir(&source)?;
     let tarball = source.join("source.tar");
     let mut archive = command("git");
-    archive.args(["archive", OLD_COMMIT, "-o"]).arg(&tarball);
+    archive.args(["archive", commit, "-o"]).arg(&tarball);
     let mut extract = command("tar");
     extract.arg("-xf").arg(&tarball).arg("-C").arg(&source);
     let mut build = cargo(["build", "--locked", "-p", "chronik"]);

@@ -222,7 +222,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "upgrade",
-        about: "a rolling upgrade of three nodes from commit 67ca4b9, under load",
+        about: "rolling upgrades of three nodes from the preview and from 0.1.0, under load",
         after: &[
             "setup",
             "build",

@@ -5,8 +5,12 @@
 //! a topic. Preferred leaders are restored first, so that in a mixed cluster each version both leads
 //! and follows the other. Then the feature level is finalised: see [`finalise`]. At the end
 //! everything is read back and the history is checked.
+//!
+//! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a
+//! release, with security and transactions in use: see [`secured`].
 
 mod finalise;
+mod secured;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,13 +29,20 @@ use crate::cluster::{Cluster, NODES, System, View, index};
 use crate::judge::judge;
 use crate::load::{Load, connect, in_time};
 use crate::setup::{NODE_TIMEOUT, block_on, progress};
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup};
 
-pub(super) const PARTS: &[Part] = &[Part {
-    name: "upgrade",
-    about: "a rolling upgrade from an older binary, under load",
-    run,
-}];
+pub(super) const PARTS: &[Part] = &[
+    Part {
+        name: "preview",
+        about: "a rolling upgrade from the preview, under load",
+        run: |setup, _| block_on(from_preview(setup, old_binary(setup)?)),
+    },
+    Part {
+        name: "secured",
+        about: "a rolling upgrade from a release, with TLS, users, ACLs, quotas and open transactions",
+        run: |setup, _| block_on(secured::upgrade(setup, old_binary(setup)?)),
+    },
+];
 
 const TOPIC: &str = "upgrade";
 const PARTITIONS: u8 = 6;
@@ -48,14 +59,36 @@ const MEMBERS: [u32; 2] = [21, 22];
 /// Has no members, so its offsets must stay exactly as the old binary stored them.
 const IDLE_GROUP: &str = "idle";
 
-fn run(setup: &Setup, _: Size) -> Result<Outcome, Failure> {
+fn old_binary(setup: &Setup) -> Result<&Path, Failure> {
     let old = setup.old_chronik.as_deref();
-    let old = old.ok_or_else(|| Failure::new("the upgrade needs --old-chronik"))?;
-    block_on(upgrade(setup, old))
+    old.ok_or_else(|| Failure::new("the upgrade needs --old-chronik"))
 }
 
-async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
+async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let mut cluster = Cluster::of(setup, System::Chronik, "upgrade")?;
+    let (clients, mut topics) = start_old(&mut cluster, old).await?;
+    let mut outcome = Outcome::default();
+    let rolled = async {
+        for n in 0..=NODES.len() {
+            roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
+        }
+        finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
+        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome)?;
+        // Before the drain, which changes replicas.
+        judge_topics(&cluster, &topics, &mut outcome).await?;
+        let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
+        finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        Ok::<_, Failure>(spare)
+    };
+    let rolled = rolled.await;
+    let _spare = rolled.map_err(|failure| explain(&failure, &cluster, &clients))?;
+    read_back(setup, &cluster, clients, &mut outcome).await?;
+    Ok(outcome)
+}
+
+/// Starts all nodes with the old binary, and the load.
+async fn start_old(cluster: &mut Cluster, old: &Path) -> Result<(Clients, Topics), Failure> {
     for id in NODES {
         cluster.nodes.launcher_mut(index(id)).binary(old);
     }
@@ -63,37 +96,34 @@ async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     cluster.nodes.wait_healthy(old, NODE_TIMEOUT)?;
     cluster.create(TOPIC, PARTITIONS.into()).await?;
     let client = connect(&cluster.bootstrap()).await?;
-    let idle = GroupOffsets::from([((TOPIC.to_owned(), PartitionId::new(1)), Offset::new(7))]);
+    let idle = idle_offsets();
     client.set_group_offsets(IDLE_GROUP, &idle).await?;
-    let clients = Clients::start(&cluster.bootstrap()).await?;
+    let topics = Topics::from([(TOPIC.to_owned(), describe(&client, TOPIC).await?)]);
+    Ok((Clients::start(&cluster.bootstrap()).await?, topics))
+}
 
-    let mut outcome = Outcome::default();
-    let mut topics = Topics::new();
-    let rolled = async {
-        roll(setup, &mut cluster, &clients, &mut topics, &mut outcome).await?;
-        finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
-        finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
-        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome)?;
-        // Before the drain, which changes replicas.
-        let what = format!("ids, replicas and configs of {} topics", topics.len());
-        judge_unchanged(&mut outcome, &what, &changed(&client, &topics).await);
-        let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
-        finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
-        Ok::<_, Failure>(spare)
-    };
-    let _spare = rolled.await.map_err(|failure| {
-        // The checker cannot judge a history whose sends are still in flight.
-        let violation = clients.workload.recorder.take().1.into_iter().next();
-        let violation = violation.map(|first| format!("; first violation: {first}"));
-        let hint = cluster.log_hint();
-        Failure::new(format!(
-            "{failure}{}; {hint}",
-            violation.unwrap_or_default()
-        ))
-    })?;
+fn idle_offsets() -> GroupOffsets {
+    GroupOffsets::from([((TOPIC.to_owned(), PartitionId::new(1)), Offset::new(7))])
+}
+
+/// Adds the first violation and the place of the logs to a failure.
+fn explain(failure: &Failure, cluster: &Cluster, clients: &Clients) -> Failure {
+    // The checker cannot judge a history whose sends are still in flight.
+    let violation = clients.workload.recorder.take().1.into_iter().next();
+    let violation = violation.map(|first| format!("; first violation: {first}"));
+    let (violation, hint) = (violation.unwrap_or_default(), cluster.log_hint());
+    Failure::new(format!("{failure}{violation}; {hint}"))
+}
+
+/// Stops the load, and checks its records and offsets.
+async fn read_back(
+    setup: &Setup,
+    cluster: &Cluster,
+    clients: Clients,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
     let (workload, group) = clients.stop().await?;
-
-    let keep = setup.work.join("upgrade-history.jsonl");
+    let keep = setup.work.join(format!("{}-history.jsonl", cluster.name()));
     let judgement = judge(&cluster.bootstrap(), &workload, &keep).await?;
     outcome.judge(
         "records read back after the upgrade",
@@ -103,40 +133,37 @@ async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     );
     let client = connect(&cluster.bootstrap()).await?;
     let mut lost = Vec::from_iter(group.check_offsets(&client).await.err());
-    let found = client.group_offsets(IDLE_GROUP).await?;
+    let (found, idle) = (client.group_offsets(IDLE_GROUP).await?, idle_offsets());
     lost.extend((found != idle).then(|| format!("{IDLE_GROUP} has {found:?}, not {idle:?}")));
-    judge_unchanged(&mut outcome, "committed offsets of 2 groups", &lost);
-    Ok(outcome)
+    judge_unchanged(outcome, "committed offsets of 2 groups", &lost);
+    Ok(())
 }
 
-/// Replaces the nodes, and checks each phase from "all old" to "all new".
+/// Replaces one more node, so that `upgraded` nodes run the new binary, and checks that phase.
 async fn roll(
     setup: &Setup,
     cluster: &mut Cluster,
     clients: &Clients,
+    upgraded: usize,
     topics: &mut Topics,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let client = connect(&cluster.bootstrap()).await?;
-    topics.insert(TOPIC.to_owned(), describe(&client, TOPIC).await?);
-    for upgraded in 0..=NODES.len() {
-        if let Some(&id) = NODES[..upgraded].last() {
-            cluster.terminate(id)?;
-            let phase = format!("node {id} stopped");
-            clients.check_progress(&phase, outcome).await?;
-            let new = setup.chronik();
-            cluster.nodes.launcher_mut(index(id)).binary(new);
-            cluster.nodes.start(index(id))?;
-            cluster.nodes.wait_healthy(new, NODE_TIMEOUT)?;
-        }
-        restore_leaders(cluster, &client).await?;
-        let name = format!("created-with-{upgraded}-upgraded");
-        create_configured(cluster, &client, &name).await?;
-        topics.insert(name.clone(), describe(&client, &name).await?);
-        let phase = format!("{upgraded} of 3 nodes upgraded");
+    if let Some(&id) = NODES[..upgraded].last() {
+        cluster.terminate(id)?;
+        let phase = format!("node {id} stopped");
         clients.check_progress(&phase, outcome).await?;
+        let new = setup.chronik();
+        cluster.nodes.launcher_mut(index(id)).binary(new);
+        cluster.nodes.start(index(id))?;
+        cluster.nodes.wait_healthy(new, NODE_TIMEOUT)?;
     }
-    Ok(())
+    restore_leaders(cluster, &client).await?;
+    let name = format!("created-with-{upgraded}-upgraded");
+    create_configured(cluster, &client, &name).await?;
+    topics.insert(name.clone(), describe(&client, &name).await?);
+    let phase = format!("{upgraded} of 3 nodes upgraded");
+    clients.check_progress(&phase, outcome).await
 }
 
 /// Elects preferred leaders, and waits until every node leads a partition of the topic.
@@ -253,17 +280,24 @@ async fn describe(client: &Client, name: &str) -> Result<String, Failure> {
     Ok(format!("id {:?}, replicas {replicas:?}, {own:?}", topic.id))
 }
 
-/// The topics that are gone or differ from their earlier description.
-async fn changed(client: &Client, topics: &Topics) -> Vec<String> {
+/// No topic may be gone or differ from its earlier description.
+async fn judge_topics(
+    cluster: &Cluster,
+    topics: &Topics,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let client = connect(&cluster.bootstrap()).await?;
     let mut changed = Vec::new();
     for (name, before) in topics {
-        match describe(client, name).await {
+        match describe(&client, name).await {
             Ok(after) if after == *before => {}
             Ok(after) => changed.push(format!("{name} had {before}, now {after}")),
             Err(failure) => changed.push(format!("{name}: {failure}")),
         }
     }
-    changed
+    let what = format!("ids, replicas and configs of {} topics", topics.len());
+    judge_unchanged(outcome, &what, &changed);
+    Ok(())
 }
 
 fn judge_unchanged(outcome: &mut Outcome, what: &str, differences: &[String]) {

@@ -202,7 +202,10 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
     let again = node.command(&create.split(' ').collect::<Vec<_>>());
     assert_eq!(again.0, Some(1));
     node.run("produce t", "a\n");
-    node.run("group reset-offsets g --topic t --to earliest --execute", "");
+    node.run(
+        "group reset-offsets g --topic t --to earliest --execute",
+        "",
+    );
     let _producer = open_transaction(&node).await;
 
     check_routes(&node);

@@ -148,7 +148,10 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
 
     // The open transaction has timed out, unless this machine's clock is behind the sample's date.
     secured.try_as("alice", "txn abort ledger-open --yes");
-    let read = secured.json_as("alice", &format!("{LEDGER} --follow --count 8 --timeout 60s"));
+    let read = secured.json_as(
+        "alice",
+        &format!("{LEDGER} --follow --count 8 --timeout 60s"),
+    );
     assert_eq!(read[7]["value"], "behind", "{read}");
     for (line, then) in expected.as_object().unwrap() {
         let now = secured.json_as("admin", line);
@@ -162,7 +165,9 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
     let denied = String::from_utf8_lossy(&denied.stderr);
     assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
     let token = expected["user token list"][0][0]["id"].as_str().unwrap();
-    let login = format!("--sasl-delegation-token --sasl-username={token} --sasl-password-file token.secret");
+    let login = format!(
+        "--sasl-delegation-token --sasl-username={token} --sasl-password-file token.secret"
+    );
     secured.json_as("alice", &format!("topic describe ledger {login}"));
 
     let written = secured.try_as("alice", "produce ledger --file alice.secret");

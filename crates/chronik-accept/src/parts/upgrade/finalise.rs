@@ -1,4 +1,4 @@
-//! The second half of the upgrade test, under the same load: all nodes run the new binary, and the
+//! The second half of the upgrade from the preview, under the same load: all nodes run the new binary, and the
 //! feature level is still the old one.
 //!
 //! ```text
@@ -222,7 +222,12 @@ fn spawn_old(old: &Path, cluster: &mut Cluster) -> Result<Node, Failure> {
     Ok(cluster.nodes.take(index(DRAINED))?)
 }
 
-fn restart(setup: &Setup, cluster: &mut Cluster, id: i32, binary: &Path) -> Result<(), Failure> {
+pub(super) fn restart(
+    setup: &Setup,
+    cluster: &mut Cluster,
+    id: i32,
+    binary: &Path,
+) -> Result<(), Failure> {
     cluster.terminate(id)?;
     start(setup, cluster, id, binary)
 }
@@ -233,7 +238,7 @@ fn start(setup: &Setup, cluster: &mut Cluster, id: i32, binary: &Path) -> Result
     cli(setup, cluster).wait_healthy(NODES.len()).map(drop)
 }
 
-fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
+pub(super) fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
     Cli {
         binary: setup.chronik(),
         bootstrap: cluster.bootstrap(),

@@ -1,0 +1,109 @@
+//! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and
+//! transactions.
+//!
+//! ```text
+//! transactions begin ─► three nodes are replaced ─► the controller goes back and forward
+//!                                                   ─► `cluster upgrade` ─► the transactions end
+//! ```
+//!
+//! Each node has two listeners. The old binary's commands and its `chronik verify --transactions`
+//! log in on SASL_SSL. The load of [`super`] and the open transactions use PLAINTEXT, as a super user.
+
+mod security;
+mod transactions;
+
+use std::path::Path;
+
+use super::finalise::{cli, restart};
+use super::{Clients, explain, judge_topics, read_back, restore_leaders, roll, start_old};
+use crate::cluster::{Cluster, NODES, System};
+use crate::load::connect;
+use crate::{Failure, Outcome, Setup};
+use security::Security;
+use transactions::OpenTransactions;
+
+/// What must keep working in every phase.
+struct Checks<'a> {
+    clients: &'a Clients,
+    security: Security<'a>,
+    transactions: OpenTransactions<'a>,
+}
+
+impl Checks<'_> {
+    async fn run(
+        &mut self,
+        cluster: &Cluster,
+        phase: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        self.security.check(cluster, phase, outcome).await?;
+        self.transactions.extend(phase, outcome).await
+    }
+
+    /// Restarts a node with another binary, and checks that phase.
+    async fn after_restart(
+        &mut self,
+        setup: &Setup,
+        cluster: &mut Cluster,
+        (id, binary): (i32, &Path),
+        phase: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        restart(setup, cluster, id, binary)?;
+        restore_leaders(cluster, &connect(&cluster.bootstrap()).await?).await?;
+        self.clients.check_progress(phase, outcome).await?;
+        self.run(cluster, phase, outcome).await
+    }
+}
+
+pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
+    let mut cluster = Cluster::of(setup, System::Chronik, "upgrade-secured")?;
+    let security = Security::configure(setup, old, &mut cluster)?;
+    let (clients, mut topics) = start_old(&mut cluster, old).await?;
+    let mut outcome = Outcome::default();
+    let rolled = async {
+        let mut checks = Checks {
+            clients: &clients,
+            security,
+            transactions: OpenTransactions::begin(&cluster, cli(setup, &cluster)).await?,
+        };
+        let application = checks.security.start_application(setup).await?;
+        for n in 0..=NODES.len() {
+            roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
+            let phase = format!("{n} of 3 nodes upgraded");
+            checks.run(&cluster, &phase, &mut outcome).await?;
+        }
+        // The new binary has written this node's metadata log last.
+        let id = cluster.controller().await?;
+        for (binary, name) in [(old, "old"), (setup.chronik(), "new")] {
+            let phase = format!("node {id} back on the {name} binary");
+            checks
+                .after_restart(setup, &mut cluster, (id, binary), &phase, &mut outcome)
+                .await?;
+        }
+        finalise(setup, &cluster, &mut outcome)?;
+        let phase = "the level finalised";
+        clients.check_progress(phase, &mut outcome).await?;
+        checks.run(&cluster, phase, &mut outcome).await?;
+        checks.transactions.end(&mut outcome).await?;
+        application.finish(&mut outcome)?;
+        judge_topics(&cluster, &topics, &mut outcome).await
+    };
+    let rolled = Box::pin(rolled).await;
+    rolled.map_err(|failure| explain(&failure, &cluster, &clients))?;
+    read_back(setup, &cluster, clients, &mut outcome).await?;
+    Ok(outcome)
+}
+
+/// The old release may already have the newest level.
+fn finalise(setup: &Setup, cluster: &Cluster, outcome: &mut Outcome) -> Result<(), Failure> {
+    let raised = cli(setup, cluster).json("cluster upgrade")?;
+    let (before, after) = (&raised["level_before"], &raised["level"]);
+    outcome.judge(
+        "cluster upgrade with every node on the new binary",
+        "leaves the cluster at the newest level",
+        format!("from {before} to {after}"),
+        after.is_i64() && *after == raised["level_newest"],
+    );
+    Ok(())
+}
