@@ -1,4 +1,5 @@
-# Builds and tests the packages on each architecture. A tag vVERSION also drafts a release with them.
+# Builds and tests the packages on each architecture. A tag vVERSION also drafts a release with them and with
+# the symbols of their stripped binary.
 name: release
 
 on:
@@ -29,7 +30,7 @@ jobs:
         env:
           ARCH: ${{ matrix.arch }}
         run: test -f "target/dist/chronik-${GITHUB_REF_NAME#v}-linux-$ARCH.tar.gz"
-      - name: Install the packages and produce a record
+      - name: Install the packages, produce a record and read a backtrace
         run: sudo CI=true python3 -B tests/deploy/run.py test_packages
       - uses: actions/upload-artifact@v4
         with:

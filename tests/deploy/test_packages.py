@@ -1,6 +1,8 @@
 """The tarball, the Debian package and the image: each is installed, and stores a record."""
 
+import os
 import shlex
+import shutil
 import socket
 import subprocess
 from pathlib import Path
@@ -35,6 +37,28 @@ class Packages(Case):
         for text in ["Tokio Contributors", "For Zstandard software", "GNU LESSER GENERAL PUBLIC LICENSE"]:
             self.assertIn(text, notices)
         self.assertNotIn("proptest", notices)
+
+    def test_all_packages_have_the_same_stripped_binary(self) -> None:
+        self.needs("dpkg-deb", "readelf")
+        run("dpkg-deb", "--extract", artifact("*.deb"), self.dir / "deb")
+        chronik = self.unpack_tarball() / "bin/chronik"
+        self.assertNotIn(".symtab", run("readelf", "--sections", chronik))
+        for root in [self.dir / "deb", Engine(self).root]:
+            run("cmp", chronik, root / "usr/bin/chronik")
+
+    def test_a_backtrace_names_functions_once_the_symbols_are_beside_the_binary(self) -> None:
+        chronik = self.unpack_tarball() / "bin/chronik"
+
+        def backtrace() -> str:
+            # No thread can have a stack of this size, so the runtime panics when it starts its first.
+            env = os.environ | {"RUST_BACKTRACE": "1", "RUST_MIN_STACK": str(1 << 60), "TMPDIR": str(self.dir)}
+            done = subprocess.run([chronik, "start", "--dev"], env=env, capture_output=True, text=True, timeout=TIMEOUT)
+            self.assertIn("stack backtrace:", done.stderr)
+            return done.stderr
+
+        self.assertNotIn("chronik::main", backtrace())
+        shutil.copy(artifact("*.debug"), chronik.parent)
+        self.assertIn("chronik::main", backtrace())
 
     def test_the_debian_package_runs_its_unit_and_keeps_the_data_when_purged(self) -> None:
         self.needs("dpkg", "systemd-analyze", "setpriv")

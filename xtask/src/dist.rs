@@ -1,5 +1,5 @@
 //! `cargo xtask dist`: the tarball, the Debian package and the container image of this machine's
-//! architecture.
+//! architecture. All three have the same stripped binary; its symbols are a file beside them.
 //!
 //! The same binary and commit give the same bytes: archives have sorted names, fixed owners and the
 //! commit's time. `tests/deploy` tests the results. Absent: cross-compilation and signatures.
@@ -7,6 +7,7 @@
 mod deb;
 mod image;
 mod notices;
+mod symbols;
 
 use crate::process::{
     built, cargo, command, create_dir, root, run_logged, run_shown_to_end, target,
@@ -37,6 +38,7 @@ const NOTICES: &str = "THIRD-PARTY-NOTICES";
 
 /// What all packages are made from.
 struct Release {
+    /// Stripped before anything is packaged.
     binary: PathBuf,
     /// Empty for a static binary.
     libraries: Vec<PathBuf>,
@@ -86,7 +88,7 @@ fn check(flags: &[&str]) -> Command {
 
 fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
     let binary = binary.map_or_else(|| built("release", "chronik"), Path::to_owned);
-    let release = Release::new(&binary)?;
+    let mut release = Release::new(&binary)?;
     if !release.libraries.is_empty() {
         eprintln!(
             "warning: the binary is linked dynamically, so the tarball and the .deb need this machine's C library"
@@ -97,6 +99,10 @@ fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
         create_dir(dir)?;
     }
     let name = format!("chronik-{}-linux-{}", release.version, release.arch);
+    let symbols = format!("{name}.debug");
+    let stripped = release.staging.join("chronik");
+    symbols::split(&release.binary, &stripped, &release.out.join(&symbols))?;
+    release.binary = stripped;
     let prefix = release.staging.join(&name);
     release.install(&prefix)?;
     let tarball = format!("{name}.tar.gz");
@@ -106,6 +112,7 @@ fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
         tarball,
         deb::build(&release, &prefix)?,
         image::build(&release, &name)?,
+        symbols,
     ];
     let sums = output(command("sha256sum").args(&names).current_dir(&release.out))?;
     write(&release.out.join("SHA256SUMS"), sums)?;
