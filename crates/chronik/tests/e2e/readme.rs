@@ -1,4 +1,4 @@
-//! README's commands, as written, against a node of the test's own.
+//! The README: its commands work as written, and it names the releases as the other pages do.
 
 use std::process::Command;
 
@@ -26,4 +26,36 @@ fn readmes_commands_work_as_written() {
         last = String::from_utf8_lossy(&output.stdout).into_owned();
     }
     assert!(last.contains("hello"), "{last}");
+}
+
+#[test]
+fn the_readme_the_changelog_and_the_upgrade_guide_name_the_same_releases() {
+    let version = env!("CARGO_PKG_VERSION");
+    let readme = chronik_testkit::repository_file("README.md");
+    let (_, section) = readme.split_once("## Releases\n\n").unwrap();
+    let releases = section.lines().next().unwrap();
+    assert!(releases.contains(version), "{releases}");
+    for (page, text) in [
+        ("CHANGELOG.md", releases),
+        ("docs/operations.md", releases),
+        (
+            "docs/deployment.md",
+            &format!("localhost/chronik:{version}"),
+        ),
+        (
+            "deploy/compose/one-node.yaml",
+            &format!("localhost/chronik:{version}"),
+        ),
+        (
+            "deploy/compose/three-nodes.yaml",
+            &format!("localhost/chronik:{version}"),
+        ),
+        (
+            "deploy/helm/chronik/Chart.yaml",
+            &format!("appVersion: {version}"),
+        ),
+    ] {
+        let found = chronik_testkit::repository_file(page).contains(text);
+        assert!(found, "{page} lacks: {text}");
+    }
 }
