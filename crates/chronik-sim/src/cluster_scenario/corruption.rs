@@ -88,7 +88,7 @@ pub(super) fn flip_bytes(disk: &SimDisk, rng: &Rng) -> String {
             let Some((start, header)) = batches.get(below(rng, batches.len().max(1))) else {
                 return;
             };
-            // Not the small changes of base offset and epoch that `docs/limits.md` lists.
+            // Not the small changes of base offset and epoch that decision 0016 lists.
             let byte = match below(rng, header.size().min(100)) {
                 1..8 if is_compacted => 0,
                 13..16 => 12,
