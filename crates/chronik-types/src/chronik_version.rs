@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(i16)]
 pub enum ChronikVersion {
-    /// The first release.
+    /// The preview of release 0.1.0.
     Initial = 1,
     /// Cluster operations (moves, drains, voter changes, recovery) and the repair of replicas.
     Operations = 2,

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_of_the_first_release_keeps_its_long_session() {
+    fn a_broker_of_the_preview_keeps_its_long_session() {
         let sessions = BrokerSessions::new(SessionTiming {
             timeout: Duration::from_secs(3),
             ..sessions().timing

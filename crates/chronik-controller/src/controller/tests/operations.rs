@@ -150,7 +150,7 @@ fn no_operation_is_recorded_below_level_2() {
     let mut world = World::with_brokers(&[1, 2]);
     let refusal = world.refusal(Operation::Drain(node(2)));
     assert!(refusal.contains("chronik cluster upgrade"), "{refusal}");
-    assert_eq!(world.image.encode()[0], 2, "the first release reads it");
+    assert_eq!(world.image.encode()[0], 2, "the preview reads it");
 }
 
 #[test]
