@@ -6,13 +6,12 @@
 //! - [`mod@file`]: the files, zero-filled once and recycled.
 //! - [`files`]: which files are live and which are free, and when one is prepared or removed.
 //! - [`queue`]: where operations gather while the previous window is being synced.
-//! - [`writer`]: the task that turns windows into frames and syncs them.
 //! - [`scan`]: reading it all back after a crash.
 //!
 //! Keeps I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is
 //! corruption; anything else at the end is a torn tail). Every byte is drawn in `docs/format.md`.
+//! Absent: the task that writes it, which is `manager/journal_writer.rs`.
 
-mod bypass;
 pub(crate) mod file;
 pub(crate) mod files;
 pub(crate) mod frame;
@@ -20,4 +19,3 @@ pub(crate) mod packing;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod scan;
-pub(crate) mod writer;

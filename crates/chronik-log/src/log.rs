@@ -9,7 +9,7 @@
 //! - `append`: leaders' and followers' batches. - `read`: ranges. - `time`: by timestamp.
 //! - `change`: truncate, reset, log start, class, delete. - `checkpoint`: syncing and covering.
 //! - `recover`: from the files and the journal. - `retention`: what may go. - `compact`: the last
-//!   record of each key stays. - `flush`: a sync on request.
+//!   record of each key stays.
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
@@ -19,7 +19,6 @@ mod change;
 mod checkpoint;
 mod compact;
 mod damage;
-mod flush;
 mod index_builder;
 mod read;
 mod recover;
@@ -45,11 +44,10 @@ use chronik_types::{
 pub use append::{AppendAsLeader, Appended};
 pub(crate) use checkpoint::sync;
 use compact::Cleaning;
-pub(crate) use compact::{CleanError, Cleanability, LastBatches, decode_cleaned, finish_swaps};
+pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
 pub use compact::{Compaction, CompactionProgress, CompactionRun};
 pub use damage::Finding;
 use read::Mark;
-pub(crate) use read::region::FileRegions;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
@@ -281,6 +279,10 @@ impl PartitionLog {
         }
     }
 
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
     pub(crate) fn dir_name(&self) -> &str {
         &self.dir_name
     }
@@ -333,6 +335,12 @@ impl PartitionLog {
     /// Whether a checkpoint has made an operation durable, so that it needs no journal record.
     pub(crate) fn is_checkpointed(&self, operation: u64) -> bool {
         operation <= self.lock().journaled_covered
+    }
+
+    /// Whether a checkpoint has synced the records below `end`, as far as the log still has them.
+    pub(crate) fn is_synced_below(&self, end: Offset) -> bool {
+        let state = self.lock();
+        state.journaled_point.offset >= end.min(state.log_end)
     }
 
     /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).

@@ -4,20 +4,20 @@
 //! partition. Lock order: the map of logs, then a log, then the queue.
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
-//! - `housekeeper`: checkpoints, journal files.
-//! - `descriptors`: the limit of open files.
+//! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
+//! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
 //! - `integrity`: corrupt logs, and requests for a scrub.
 //! - `remover`: files of what was deleted.
-//! - `bandwidth`: what each of those two may do to the disk.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
 
-mod bandwidth;
+mod bypass;
 mod checkpoint_files;
 mod cleaner;
-mod descriptors;
+mod flush;
 mod housekeeper;
 mod integrity;
+mod journal_writer;
 mod recovery;
 mod remover;
 
@@ -38,16 +38,11 @@ use crate::config::{Layout, LogConfig, LogManagerOptions, MaintenanceOptions};
 use crate::error::{FileError, LogError, OpenError};
 use crate::journal::record::LogId;
 use crate::journal::scan::JournalHole;
-use crate::journal::writer::Writer;
 use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, dir_name_of};
 use crate::shared::Shared;
 use crate::stats::LogStats;
-pub(crate) use bandwidth::Bandwidth;
-pub(crate) use cleaner::Pace;
-pub(crate) use descriptors::Descriptors;
-pub(crate) use housekeeper::{checkpoint_logs, checkpoint_requested};
-pub(crate) use integrity::Integrity;
 pub use integrity::IntegrityStats;
+use journal_writer::Writer;
 
 /// Told after each window of the journal.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {

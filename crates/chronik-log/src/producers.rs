@@ -19,7 +19,6 @@ use chronik_variants::BrokenVariant;
 
 use crate::batch::Header;
 use crate::error::AppendError;
-use crate::log::LastBatches;
 use crate::transactions::{AbortedTransaction, ControlRecord};
 
 pub(crate) use snapshot::{Snapshot, decode, encode, file_name};
@@ -28,6 +27,10 @@ pub use verification::{TransactionalWrite, VerificationGuard};
 
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
+
+/// The last batch of each producer with state: its epoch, and the last offset of its data, or else
+/// of its last marker. If neither is known, every marker of that epoch counts as the last.
+pub(crate) type LastBatches = BTreeMap<ProducerId, (ProducerEpoch, Option<Offset>)>;
 
 /// One remembered batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,6 +3,11 @@
 //!
 //! Locks here are leaves: nothing is called while one is held.
 
+pub(crate) mod bandwidth;
+mod descriptors;
+mod integrity;
+pub(crate) mod regions;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,9 +24,13 @@ use crate::error::FileError;
 use crate::journal::files::Files;
 use crate::journal::queue::Queue;
 use crate::journal::record::LogId;
-use crate::log::{FileRegions, PartitionLog};
-use crate::manager::{Bandwidth, Descriptors, DurableListener, Integrity, StableOffsets};
+use crate::log::PartitionLog;
+use crate::manager::{DurableListener, StableOffsets};
 use crate::stats::Counters;
+use bandwidth::Bandwidth;
+use descriptors::Descriptors;
+use integrity::Integrity;
+use regions::FileRegions;
 
 /// Shared by everything of one manager.
 #[derive(Debug)]

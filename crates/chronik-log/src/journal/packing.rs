@@ -28,7 +28,7 @@ pub(crate) struct Frames {
     pub(crate) out: Vec<Bytes>,
     /// Bytes of the closed frames.
     pub(crate) bytes: u64,
-    pub(super) records: u64,
+    pub(crate) records: u64,
 }
 
 impl Frames {
@@ -61,7 +61,7 @@ impl Frames {
         self.records += 1;
     }
 
-    pub(super) fn prepend(&mut self, block: Bytes) {
+    pub(crate) fn prepend(&mut self, block: Bytes) {
         self.out.insert(0, block);
     }
 
@@ -84,7 +84,7 @@ impl Frames {
 }
 
 /// Whether records still fit below a limit, packed as [`Frames`] packs them.
-pub(super) struct Fit {
+pub(crate) struct Fit {
     at: u64,
     limit: u64,
     frame_max: usize,
@@ -92,7 +92,7 @@ pub(super) struct Fit {
 }
 
 impl Fit {
-    pub(super) fn new(at: u64, limit: u64, frame_max: usize) -> Self {
+    pub(crate) fn new(at: u64, limit: u64, frame_max: usize) -> Self {
         Self {
             at,
             limit,
@@ -101,7 +101,7 @@ impl Fit {
         }
     }
 
-    pub(super) fn add(&mut self, record: &Record) -> bool {
+    pub(crate) fn add(&mut self, record: &Record) -> bool {
         let bytes = record.encoded_bytes_max();
         let (mut at, mut payload) = (self.at, self.payload_bytes);
         if payload > 0 && payload + bytes > self.frame_max {

@@ -8,11 +8,12 @@
 //! clean part ends; lost, cleaning starts over.
 //!
 //! Keeps I11. The offset is never ahead of what was cleaned: a truncation below takes it back.
-//! Absent: when to run and how fast, which is the cleaner's (`manager/cleaner`).
+//! Absent: when to run, which is the cleaner's (`manager/cleaner`).
 
 mod build;
 mod filter;
 mod offset_map;
+mod pace;
 mod range;
 mod rewrite;
 mod source;
@@ -29,9 +30,9 @@ use chronik_io::{ExitCode, fs::read_up_to};
 use chronik_types::{Offset, Timestamp};
 
 use build::{Build, Step};
-pub(crate) use filter::LastBatches;
 use filter::{Counted, Filter};
 use offset_map::OffsetMap;
+pub(crate) use pace::Pace;
 use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
 use rewrite::Rewrite;
 pub(crate) use source::CleanError;
@@ -45,7 +46,7 @@ use super::{Gate, PartitionLog, State};
 use crate::batch::checksum;
 use crate::error::{FileError, ReadError};
 use crate::index::open_if_there;
-use crate::manager::Pace;
+use crate::producers::LastBatches;
 
 /// The file in a partition's directory that says where its clean part ends.
 pub(super) const CLEANED_FILE: &str = "cleaner-offset";

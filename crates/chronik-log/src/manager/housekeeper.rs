@@ -152,7 +152,7 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
 }
 
 /// Syncs the logs that have requested it, and waits until the journal says so.
-pub(crate) async fn checkpoint_requested(shared: &Arc<Shared>) {
+pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     let _alone = shared.checkpointing.lock().await;
     let mut requested = std::mem::take(&mut *shared.flush_requests.lock());
     // A second checkpoint of a log in the same part would rename its epoch file twice.
@@ -162,7 +162,7 @@ pub(crate) async fn checkpoint_requested(shared: &Arc<Shared>) {
 }
 
 /// Syncs logs and waits until the journal says so. The caller holds `Shared::checkpointing`.
-pub(crate) async fn checkpoint_logs(
+pub(super) async fn checkpoint_logs(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
     everything: bool,

@@ -1,33 +1,14 @@
-//! Which logs have corrupt ranges, and which segments are to be scrubbed ahead of their turn.
+//! Hands corrupt logs and scrub requests to the server, and reports their counters.
 //!
 //! Absent: the tasks that scrub and repair, which the server runs.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use chronik_io::sync::Mutex;
 use chronik_types::{Instant, Offset};
-use tokio::sync::Notify;
 
 use super::LogManager;
-use crate::journal::record::LogId;
 use crate::log::PartitionLog;
-
-/// Shared by all logs of a data directory.
-#[derive(Debug, Default)]
-pub(crate) struct Integrity {
-    damaged: Mutex<BTreeSet<LogId>>,
-    damage_found: Notify,
-    /// Segments by their log and base offset.
-    requests: Mutex<BTreeSet<(LogId, Offset)>>,
-    scrub_requested: Notify,
-    pub(crate) scrubbed_bytes: AtomicU64,
-    pub(crate) indexes_rebuilt: AtomicU64,
-    pub(crate) ranges_repaired: AtomicU64,
-    ranges_found: AtomicU64,
-    scrub_passes: AtomicU64,
-}
 
 /// Counters of scrub and repair since the start, and what is corrupt now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,30 +27,6 @@ pub struct IntegrityStats {
     pub ranges_corrupt: usize,
     /// When the oldest of those was found.
     pub corrupt_since: Option<Instant>,
-}
-
-impl Integrity {
-    /// The log has a new corrupt range.
-    pub(crate) fn add_damaged(&self, log: LogId) {
-        self.damaged.lock().insert(log);
-        self.ranges_found.fetch_add(1, Ordering::Relaxed);
-        self.damage_found.notify_one();
-    }
-
-    /// Has the known corrupt ranges tried again without the usual pause.
-    pub(crate) fn request_repair(&self) {
-        self.damage_found.notify_one();
-    }
-
-    pub(crate) fn remove_damaged(&self, log: LogId) {
-        self.damaged.lock().remove(&log);
-    }
-
-    pub(crate) fn request_scrub(&self, log: LogId, base: Offset) {
-        if self.requests.lock().insert((log, base)) {
-            self.scrub_requested.notify_one();
-        }
-    }
 }
 
 impl LogManager {

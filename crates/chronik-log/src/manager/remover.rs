@@ -12,9 +12,9 @@ use chronik_io::fs::{File, OpenMode};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Bandwidth;
 use crate::error::FileError;
 use crate::index::open_if_there;
+use crate::shared::bandwidth::Bandwidth;
 use crate::shared::{Deletion, Shared};
 
 /// So much is freed per second.

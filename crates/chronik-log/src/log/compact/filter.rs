@@ -11,26 +11,23 @@
 //!
 //! Keeps I11: the order of batches and every offset stay as they are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use chronik_protocol::{
     BatchError, BatchHeader, Codec, CodecLimits, StoredRecord, for_each_record, read_demand,
     retain, rewrite_demand, without_records,
 };
-use chronik_types::{Offset, ProducerEpoch, ProducerId};
+use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
 
 use super::offset_map::OffsetMap;
 use super::transactions::{Aborted, Observed};
 use crate::batch::Header;
 use crate::codec_pool::CodecPool;
+use crate::producers::LastBatches;
 
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
-
-/// The last batch of each producer with state: its epoch, and the last offset of its data, or else
-/// of its last marker. If neither is known, every marker of that epoch counts as the last.
-pub(crate) type LastBatches = BTreeMap<ProducerId, (ProducerEpoch, Option<Offset>)>;
 
 /// What becomes of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,10 +3,9 @@
 //!
 //! A loan has the batches that a read would return: their headers are looked at one by one. Whatever
 //! is unusual is left to the read, which has the errors. Two things take bytes from a file: the
-//! remover, which waits for [`FileRegions`], and a truncation. One that reaches what was lent makes the
+//! remover, which waits for `FileRegions`, and a truncation. One that reaches what was lent makes the
 //! segment's loans void, because records that are not committed may take their place (I2).
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use chronik_io::fs::{File, read_up_to};
 use chronik_types::Offset;
-use tokio::sync::watch;
 
 use super::{Mark, Place, Start};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::log::{PartitionLog, State};
+use crate::shared::regions::Ticket;
 
 /// Less is copied: the system calls of a loan cost as much as that.
 const REGION_BYTES_MIN: usize = 64 << 10;
@@ -90,61 +89,6 @@ impl FileRegion {
             true => Ok(bytes),
             false => Err(io::Error::other("the segment was deleted during the read")),
         }
-    }
-}
-
-/// The loans of all logs that are out.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FileRegions(watch::Sender<Out>);
-
-#[derive(Debug, Default)]
-struct Out {
-    all: usize,
-    /// By [`File::identity`], because names change and are used again; no entry is 0.
-    of_file: BTreeMap<u64, usize>,
-}
-
-/// Counts a loan until it is dropped.
-#[derive(Debug)]
-struct Ticket {
-    regions: FileRegions,
-    file: u64,
-}
-
-impl FileRegions {
-    /// `None` if `max` are out.
-    fn ticket(&self, file: u64, max: usize) -> Option<Ticket> {
-        let is_given = self.0.send_if_modified(|out| {
-            let has_room = out.all < max;
-            if has_room {
-                out.all += 1;
-                *out.of_file.entry(file).or_default() += 1;
-            }
-            has_room
-        });
-        let regions = self.clone();
-        is_given.then(|| Ticket { regions, file })
-    }
-
-    /// What is ready when no loan of a file is out any more; `None` if none is.
-    pub(crate) fn of(&self, file: &dyn File) -> Option<impl Future<Output = ()> + use<>> {
-        let (file, mut out) = (file.identity()?, self.0.subscribe());
-        let is_lent = out.borrow().of_file.contains_key(&file);
-        is_lent.then_some(async move {
-            // Tickets are senders: without any there is no loan either.
-            let _ = out.wait_for(|out| !out.of_file.contains_key(&file)).await;
-        })
-    }
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        self.regions.0.send_modify(|out| {
-            out.all -= 1;
-            if let Some(count @ 2..) = out.of_file.remove(&self.file) {
-                out.of_file.insert(self.file, count - 1);
-            }
-        });
     }
 }
 

@@ -2,6 +2,7 @@
 
 use chronik_io::{Clock, Waits};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, RecordIter};
+use chronik_types::{ProducerEpoch, ProducerId};
 
 use super::*;
 use crate::producers::Producers;

@@ -23,12 +23,12 @@ use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Offset, TopicName};
 
 use super::bypass::{Bypass, bytes_of};
-use super::file::{FRAMES_AT, FileHeader};
-use super::frame::{FRAME_ALIGN, frame_bytes};
-use super::packing::{Fit, Frames, Position};
-use super::queue::{Entry, Next};
-use super::record::{LogId, Record};
 use crate::error::FileError;
+use crate::journal::file::{FRAMES_AT, FileHeader};
+use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
+use crate::journal::packing::{Fit, Frames, Position};
+use crate::journal::queue::{Entry, Next};
+use crate::journal::record::{LogId, Record};
 use crate::log::PartitionLog;
 use crate::shared::Shared;
 

@@ -6,25 +6,25 @@ use std::sync::atomic::Ordering;
 use chronik_io::task::spawn_owner;
 use tokio::sync::oneshot;
 
-use super::PartitionLog;
+use super::housekeeper::checkpoint_requested;
 use crate::error::LogError;
-use crate::manager::checkpoint_requested;
+use crate::log::PartitionLog;
 
 impl PartitionLog {
     /// Syncs everything appended before the call. Returns false if a full disk or a truncation
     /// prevented that, so that the caller can try again.
     pub async fn flush_to_disk(self: &Arc<Self>) -> Result<bool, LogError> {
-        if self.shared.is_closing.load(Ordering::Relaxed) {
+        if self.shared().is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Closed);
         }
         let end = self.offsets().log_end;
         // A checkpoint skips a log whose creation the journal has not written yet.
-        self.shared.queue.flush().await;
-        self.shared.flush_requests.lock().push(Arc::clone(self));
+        self.shared().queue.flush().await;
+        self.shared().flush_requests.lock().push(Arc::clone(self));
         let (sender, done) = oneshot::channel();
-        let shared = Arc::clone(&self.shared);
+        let shared = Arc::clone(self.shared());
         // A task of its own: taken files must be synced even if the caller goes away.
-        spawn_owner(&self.shared.env.exit, "log flush", async move {
+        spawn_owner(&self.shared().env.exit, "log flush", async move {
             checkpoint_requested(&shared).await;
             let _ = sender.send(());
         });
@@ -32,7 +32,6 @@ impl PartitionLog {
         if self.is_out_of_use() {
             return Err(LogError::NotFound);
         }
-        let state = self.lock();
-        Ok(state.journaled_point.offset >= end.min(state.log_end))
+        Ok(self.is_synced_below(end))
     }
 }

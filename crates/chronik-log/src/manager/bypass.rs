@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
 
-use super::queue::Entry;
-use super::record::{LogId, Record};
+use super::housekeeper::checkpoint_logs;
+use crate::journal::queue::Entry;
+use crate::journal::record::{LogId, Record};
 use crate::log::PartitionLog;
-use crate::manager::checkpoint_logs;
 use crate::shared::Shared;
 
 /// The parked appends of one log; never empty.
@@ -28,7 +28,7 @@ struct Parked {
     tried: u64,
 }
 
-/// See the module's documentation.
+/// The appends that wait for a sync of their segments instead of a journal write.
 #[derive(Debug, Default)]
 pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,

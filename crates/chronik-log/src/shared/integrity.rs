@@ -1,0 +1,49 @@
+//! Which logs have corrupt ranges, and which segments are to be scrubbed ahead of their turn.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_types::Offset;
+use tokio::sync::Notify;
+
+use crate::journal::record::LogId;
+
+/// Shared by all logs of a data directory.
+#[derive(Debug, Default)]
+pub(crate) struct Integrity {
+    pub(crate) damaged: Mutex<BTreeSet<LogId>>,
+    pub(crate) damage_found: Notify,
+    /// Segments by their log and base offset.
+    pub(crate) requests: Mutex<BTreeSet<(LogId, Offset)>>,
+    pub(crate) scrub_requested: Notify,
+    pub(crate) scrubbed_bytes: AtomicU64,
+    pub(crate) indexes_rebuilt: AtomicU64,
+    pub(crate) ranges_repaired: AtomicU64,
+    pub(crate) ranges_found: AtomicU64,
+    pub(crate) scrub_passes: AtomicU64,
+}
+
+impl Integrity {
+    /// The log has a new corrupt range.
+    pub(crate) fn add_damaged(&self, log: LogId) {
+        self.damaged.lock().insert(log);
+        self.ranges_found.fetch_add(1, Ordering::Relaxed);
+        self.damage_found.notify_one();
+    }
+
+    /// Has the known corrupt ranges tried again without the usual pause.
+    pub(crate) fn request_repair(&self) {
+        self.damage_found.notify_one();
+    }
+
+    pub(crate) fn remove_damaged(&self, log: LogId) {
+        self.damaged.lock().remove(&log);
+    }
+
+    pub(crate) fn request_scrub(&self, log: LogId, base: Offset) {
+        if self.requests.lock().insert((log, base)) {
+            self.scrub_requested.notify_one();
+        }
+    }
+}
