@@ -19,3 +19,28 @@ pub(crate) mod packing;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod scan;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use chronik_io::fs::Disk;
+
+use crate::config::LogManagerOptions;
+use files::Files;
+use queue::Queue;
+
+/// What the journal writer shares with the logs, which have the type `L`, and with the housekeeper.
+#[derive(Debug)]
+pub(crate) struct Journal<L> {
+    pub(crate) queue: Queue<L>,
+    pub(crate) files: Files,
+}
+
+impl<L> Journal<L> {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, dir: PathBuf, options: &LogManagerOptions) -> Self {
+        Self {
+            queue: Queue::new(options.pending_bytes_max),
+            files: Files::new(Arc::clone(disk), dir, options.clone()),
+        }
+    }
+}

@@ -62,10 +62,16 @@ pub use verifier::Damage;
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::FileError;
-use crate::journal::queue::Entry;
+use crate::journal::queue;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
 use crate::producers::{ActiveProducer, Producers};
-use crate::shared::Shared;
+use crate::shared::SharedState;
+
+/// What a log shares with the other logs of its data directory.
+pub(crate) type Shared = SharedState<PartitionLog>;
+
+/// An operation of a log in the journal's queue.
+pub(crate) type Entry = queue::Entry<PartitionLog>;
 
 /// Says whose a partition's directory is, in Kafka's format.
 pub(crate) const OWNER_FILE: &str = "partition.metadata";
@@ -307,7 +313,7 @@ impl PartitionLog {
             if offsets.durable_end >= upto.min(offsets.log_end) || self.is_deleted() {
                 return;
             }
-            self.shared.queue.flush().await;
+            self.shared.journal.queue.flush().await;
         }
     }
 
@@ -345,13 +351,13 @@ impl PartitionLog {
 
     /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).
     pub async fn wait_for_journal_space(&self) {
-        self.shared.queue.wait_for_journal_space().await;
+        self.shared.journal.queue.wait_for_journal_space().await;
     }
 
     /// Whether appends of any log of this node wait for their sync.
     #[must_use]
     pub fn is_journal_busy(&self) -> bool {
-        self.shared.queue.pending_bytes() > 0
+        self.shared.journal.queue.pending_bytes() > 0
     }
 
     /// The settings in force.
@@ -365,7 +371,7 @@ impl PartitionLog {
         let compact = config.cleanup_compact;
         self.lock().config = config;
         if compact {
-            self.shared.consider_cleaning(self);
+            self.shared.cleaner.add_candidate(self.id(), self);
         }
     }
 
@@ -507,7 +513,7 @@ impl PartitionLog {
     fn list_dirty(self: &Arc<Self>, state: &mut State) {
         if !state.listed_dirty {
             state.listed_dirty = true;
-            self.shared.add_dirty(self);
+            self.shared.housekeeper.add_dirty(self.id(), self);
         }
     }
 
@@ -520,7 +526,7 @@ impl PartitionLog {
     ) -> bool {
         state.assigned += 1;
         self.list_dirty(state);
-        self.shared.queue.push(Entry {
+        self.shared.journal.queue.push(Entry {
             log: Arc::clone(self),
             operation: state.assigned,
             record,
@@ -535,7 +541,7 @@ impl PartitionLog {
         record: Record,
         done: Option<tokio::sync::oneshot::Sender<()>>,
     ) -> bool {
-        self.shared.queue.push(Entry {
+        self.shared.journal.queue.push(Entry {
             log: Arc::clone(self),
             operation: 0,
             record,

@@ -9,9 +9,11 @@
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
 //! - `integrity`: corrupt logs, and requests for a scrub.
 //! - `remover`: files of what was deleted.
+//! - `callbacks`: what the tasks report to the server and request from it.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
 
 mod bypass;
+mod callbacks;
 mod checkpoint_files;
 mod cleaner;
 mod flush;
@@ -30,7 +32,7 @@ use std::time::Duration;
 use chronik_io::Env;
 use chronik_io::sync::Mutex;
 use chronik_io::task::spawn_owner;
-use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, Durability, PartitionId, TopicId};
 use tokio::task::JoinHandle;
 
 use crate::codec_pool::CodecPool;
@@ -38,25 +40,12 @@ use crate::config::{Layout, LogConfig, LogManagerOptions, MaintenanceOptions};
 use crate::error::{FileError, LogError, OpenError};
 use crate::journal::record::LogId;
 use crate::journal::scan::JournalHole;
-use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, dir_name_of};
-use crate::shared::Shared;
+use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, Shared, dir_name_of};
 use crate::stats::LogStats;
+use callbacks::Callbacks;
+pub use callbacks::{DurableListener, StableOffsets};
 pub use integrity::IntegrityStats;
 use journal_writer::Writer;
-
-/// Told after each window of the journal.
-pub trait DurableListener: std::fmt::Debug + Send + Sync {
-    /// These logs' durable ends have moved forward to the given offsets (exclusive). Called on
-    /// the journal's task, without locks: it must not block.
-    fn on_durable(&self, advanced: &[(Arc<PartitionLog>, Offset)]);
-}
-
-/// Knows up to where a log's records are final.
-pub trait StableOffsets: std::fmt::Debug + Send + Sync {
-    /// The high watermark (exclusive), from which the log derives its last stable offset;
-    /// `None` while this node does not know it. Compaction stays below. Called without locks.
-    fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
-}
 
 /// How far recovery is; to be read while it runs.
 #[derive(Debug, Default)]
@@ -96,6 +85,7 @@ pub struct RecoveryReport {
 #[derive(Clone, Debug)]
 pub struct LogManager {
     shared: Arc<Shared>,
+    callbacks: Arc<Callbacks>,
     logs: Arc<Mutex<Logs>>,
     tasks: Arc<Tasks>,
 }
@@ -148,8 +138,10 @@ impl LogManager {
             .into_iter()
             .map(|log| (log.id(), log))
             .collect();
+        let callbacks = Arc::<Callbacks>::default();
         let writer = Writer::new(
             Arc::clone(&shared),
+            Arc::clone(&callbacks),
             recovered.position,
             logs.clone(),
             recovered.deleting,
@@ -165,7 +157,7 @@ impl LogManager {
             spawn_owner(
                 &env.exit,
                 "log cleaner",
-                cleaner::run(Arc::clone(&shared), stopped),
+                cleaner::run(Arc::clone(&shared), Arc::clone(&callbacks), stopped),
             )
         });
         let tasks = Tasks {
@@ -180,9 +172,10 @@ impl LogManager {
             stop_cleaning,
             closing,
         };
-        shared.housekeeping.notify_one();
+        shared.housekeeper.wake();
         let manager = Self {
             shared,
+            callbacks,
             logs,
             tasks: Arc::new(tasks),
         };
@@ -218,7 +211,7 @@ impl LogManager {
             class,
             config,
         ));
-        self.shared.wait_if_renaming(&log);
+        self.shared.remover.wait_if_renaming(log.dir_name(), &log);
         if !log.enqueue_create() {
             return Err(LogError::Closed);
         }
@@ -279,7 +272,7 @@ impl LogManager {
     async fn forget(&self, log: &Arc<PartitionLog>) -> Result<(), LogError> {
         let done = {
             let mut logs = self.logs.lock();
-            self.shared.start_renaming(log.dir_name());
+            self.shared.remover.start_renaming(log.dir_name());
             let done = log.begin_delete()?;
             logs.by_id.remove(&log.id());
             logs.names.remove(log.dir_name());
@@ -290,12 +283,12 @@ impl LogManager {
 
     /// Who is told when durable ends move. Replaces the one before. Weak, as it may own the logs.
     pub fn set_listener(&self, listener: Weak<dyn DurableListener>) {
-        self.shared.set_listener(listener);
+        self.callbacks.set_listener(listener);
     }
 
     /// Who says up to where logs may be compacted. Without it, that is their durable end.
     pub fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
-        self.shared.set_stable_offsets(stable_offsets);
+        self.callbacks.set_stable_offsets(stable_offsets);
     }
 
     /// Changes what the upkeep of logs obeys. It counts at once, also for a compaction under way;
@@ -319,13 +312,13 @@ impl LogManager {
     ) -> Result<Option<CompactionRun>, LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         let stopped = self.tasks.stop_cleaning.subscribe();
-        cleaner::clean_detached(&self.shared, log, stopped).await
+        cleaner::clean_detached(&self.shared, Arc::clone(&self.callbacks), log, stopped).await
     }
 
     /// Waits until there is room in the journal: to be awaited before taking bytes to append.
     /// Ready at once unless a checkpoint has to free a file or too much waits for the disk.
     pub async fn wait_for_journal_space(&self) {
-        self.shared.queue.wait_for_journal_space().await;
+        self.shared.journal.queue.wait_for_journal_space().await;
     }
 
     /// The memory and threads for decompression, which produce requests share with the logs.
@@ -336,7 +329,7 @@ impl LogManager {
 
     /// Waits until everything appended before the call is durable.
     pub async fn flush(&self) {
-        self.shared.queue.flush().await;
+        self.shared.journal.queue.flush().await;
     }
 
     /// Syncs everything that is only in the journal, so that its files can be used again.
@@ -363,7 +356,7 @@ impl LogManager {
                 let _ = task.await;
             }
         }
-        drop(self.shared.cleaning_alone.lock().await);
+        drop(self.shared.cleaner.exclusive.lock().await);
         self.shared.is_closing.store(true, Ordering::Relaxed);
         housekeeper::checkpoint_detached(&self.shared, true).await?;
         self.tasks.closing.send_replace(true);
@@ -372,7 +365,7 @@ impl LogManager {
             // A panic has ended the process already.
             let _ = task.await;
         }
-        self.shared.queue.close();
+        self.shared.journal.queue.close();
         let writer = self.tasks.writer.lock().take();
         if let Some(task) = writer {
             let _ = task.await;
@@ -380,7 +373,7 @@ impl LogManager {
         let logs = self.all();
         // A lack of file descriptors puts checkpoints off.
         let broker_epoch = broker_epoch.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
-        checkpoint_files::write(&self.shared, &logs, broker_epoch).await?;
+        checkpoint_files::write(&self.shared, &self.callbacks, &logs, broker_epoch).await?;
         Ok(())
     }
 
@@ -395,14 +388,14 @@ impl LogManager {
     /// Bytes of disk space that the journal will still take under load.
     #[must_use]
     pub fn journal_growth_bytes(&self) -> u64 {
-        self.shared.files.growth_bytes(&self.shared.options)
+        self.shared.journal.files.growth_bytes()
     }
 
     /// Counters since the start, and what is in use now.
     #[must_use]
     pub fn stats(&self) -> LogStats {
         let shared = &*self.shared;
-        let (live, free, bytes) = shared.files.usage();
+        let (live, free, bytes) = shared.journal.files.usage();
         let logs = self.all();
         let compacted = logs.iter().filter(|log| log.is_compacted());
         let compacted: Vec<_> = compacted.map(|log| (log.key(), log.compaction())).collect();
@@ -411,13 +404,13 @@ impl LogManager {
             Some((key.topic_partition(), why))
         });
         LogStats {
-            checkpoint_lag_bytes: shared.since_checkpoint(),
-            pending_bytes: shared.queue.pending_bytes(),
+            checkpoint_lag_bytes: shared.housekeeper.since_checkpoint(),
+            pending_bytes: shared.journal.queue.pending_bytes(),
             journal_files_live: live,
             journal_files_free: free,
             journal_files_bytes: bytes,
             appended_bytes: shared.appended.load(Ordering::Relaxed),
-            dirty_logs: shared.dirty().len(),
+            dirty_logs: shared.housekeeper.dirty().len(),
             cleaner_uncleanable: damaged.collect(),
             cleaner_dirty_percent_max: compacted
                 .iter()

@@ -5,8 +5,10 @@
 //! are small until the journal is in use. The writer takes the spare only as a last resort.
 
 use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chronik_io::fs::Disk;
 use chronik_io::sync::Mutex;
 use tokio::sync::Notify;
 
@@ -14,15 +16,17 @@ use super::file::JournalFile;
 use super::frame::FRAME_ALIGN;
 use crate::config::LogManagerOptions;
 use crate::error::FileError;
-use crate::shared::Shared;
 
 const FILES_MIN: usize = 3;
 /// A new file is zeroed and synced in steps: commits would wait behind one sync of all of it.
 const FILL_STEP_BYTES: u64 = 2 << 20;
 
 /// The journal's files. The lock is a leaf.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Files {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    options: LogManagerOptions,
     inner: Mutex<Inner>,
     freed: Notify,
 }
@@ -51,6 +55,24 @@ pub(crate) fn spare_bytes(options: &LogManagerOptions, catalog_bytes: usize) -> 
 }
 
 impl Files {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: LogManagerOptions) -> Self {
+        Self {
+            disk,
+            dir,
+            options,
+            inner: Mutex::default(),
+            freed: Notify::new(),
+        }
+    }
+
+    /// Whether `bytes` can be taken in `dir` without going far into the reserve. A filesystem that does not
+    /// report its size is tried.
+    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.options.cleaner_free_bytes_min);
+        let space = self.disk.space(dir);
+        !space.is_ok_and(|space| space.total > 0 && space.available < needed)
+    }
+
     /// Takes over the files that recovery leaves.
     pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
         let mut inner = self.inner.lock();
@@ -62,9 +84,9 @@ impl Files {
     }
 
     /// Returns true if the small files must grow.
-    pub(crate) fn set_catalog_bytes(&self, options: &LogManagerOptions, bytes: usize) -> bool {
+    pub(crate) fn set_catalog_bytes(&self, bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.inner.lock().catalog_bytes, bytes);
-        spare_bytes(options, bytes) > spare_bytes(options, before)
+        spare_bytes(&self.options, bytes) > spare_bytes(&self.options, before)
     }
 
     /// Whether the writer is blocked, or has no file to switch to while a checkpoint could free one.
@@ -118,7 +140,6 @@ impl Files {
     /// `None` if the disk is full.
     pub(crate) async fn take_any(
         &self,
-        shared: &Shared,
         catalog_bytes: usize,
         fits: impl Fn(u64) -> bool,
     ) -> Result<Option<JournalFile>, FileError> {
@@ -126,8 +147,8 @@ impl Files {
         if largest.is_some() {
             return Ok(largest);
         }
-        let bytes = spare_bytes(&shared.options, catalog_bytes);
-        match self.prepare(shared, bytes).await {
+        let bytes = spare_bytes(&self.options, catalog_bytes);
+        match self.prepare(bytes).await {
             Err(error) if error.is_full() => Ok(None),
             prepared => prepared.map(Some),
         }
@@ -147,11 +168,7 @@ impl Files {
 
     /// Frees the files with sequences below `needed_from`, never the one being written, and erases
     /// their headers: recovery reads no file without one. Returns how many.
-    pub(crate) async fn recycle(
-        &self,
-        shared: &Shared,
-        needed_from: u64,
-    ) -> Result<usize, FileError> {
+    pub(crate) async fn recycle(&self, needed_from: u64) -> Result<usize, FileError> {
         let mut count = 0;
         while let Some(file) = self.oldest_covered(needed_from) {
             count += 1;
@@ -162,7 +179,7 @@ impl Files {
             inner.add_free(file);
             self.freed.notify_one();
         }
-        self.remove_surplus(shared)?;
+        self.remove_surplus()?;
         Ok(count)
     }
 
@@ -173,33 +190,29 @@ impl Files {
     }
 
     /// Prepares the files that are missing, as far as the disk has space for them.
-    pub(crate) async fn prepare_ahead(&self, shared: &Shared) -> Result<(), FileError> {
+    pub(crate) async fn prepare_ahead(&self) -> Result<(), FileError> {
         loop {
-            self.remove_surplus(shared)?;
-            let missing = self.inner.lock().missing(&shared.options);
+            self.remove_surplus()?;
+            let missing = self.inner.lock().missing(&self.options);
             let bytes = match missing {
                 Some(Missing::Small(bytes)) => bytes,
-                Some(Missing::FullSize(bytes))
-                    if shared.has_space_for(&shared.layout.journal(), bytes) =>
-                {
-                    bytes
-                }
+                Some(Missing::FullSize(bytes)) if self.has_space_for(&self.dir, bytes) => bytes,
                 Some(Missing::FullSize(_)) | None => return Ok(()),
             };
-            let file = self.prepare(shared, bytes).await?;
+            let file = self.prepare(bytes).await?;
             self.inner.lock().add_free(file);
             self.freed.notify_one();
         }
     }
 
-    async fn prepare(&self, shared: &Shared, bytes: u64) -> Result<JournalFile, FileError> {
+    async fn prepare(&self, bytes: u64) -> Result<JournalFile, FileError> {
         let slot = {
             let mut inner = self.inner.lock();
             inner.last_slot += 1;
             inner.last_slot
         };
-        let disk = Arc::clone(&shared.env.disk);
-        let dir = shared.layout.journal();
+        let disk = Arc::clone(&self.disk);
+        let dir = self.dir.clone();
         let prepared = {
             let (disk, dir) = (Arc::clone(&disk), dir.clone());
             chronik_io::task::blocking(move || JournalFile::allocate(&*disk, &dir, slot, bytes))
@@ -219,12 +232,12 @@ impl Files {
     }
 
     /// Removes the free files that better ones have replaced.
-    fn remove_surplus(&self, shared: &Shared) -> Result<(), FileError> {
+    fn remove_surplus(&self) -> Result<(), FileError> {
         loop {
-            let Some(file) = self.inner.lock().take_surplus(&shared.options) else {
+            let Some(file) = self.inner.lock().take_surplus(&self.options) else {
                 return Ok(());
             };
-            let removed = shared.env.disk.remove_file(&file.path);
+            let removed = self.disk.remove_file(&file.path);
             removed.map_err(|e| FileError::new("remove", &file.path, e))?;
         }
     }
@@ -237,8 +250,8 @@ impl Files {
     }
 
     /// Bytes of the full-size files that are still to be prepared under load.
-    pub(crate) fn growth_bytes(&self, options: &LogManagerOptions) -> u64 {
-        let inner = self.inner.lock();
+    pub(crate) fn growth_bytes(&self) -> u64 {
+        let (inner, options) = (self.inner.lock(), &self.options);
         let missing = files_max(options).saturating_sub(inner.full_size_count(options));
         missing as u64 * inner.full_size(options)
     }

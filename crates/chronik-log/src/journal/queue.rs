@@ -11,12 +11,11 @@ use chronik_io::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::record::Record;
-use crate::log::PartitionLog;
 
-/// One operation on its way into the journal.
+/// One operation of a log of type `L` on its way into the journal.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) log: Arc<PartitionLog>,
+pub(crate) struct Entry<L> {
+    pub(crate) log: Arc<L>,
     /// 0 for records without a number.
     pub(crate) operation: u64,
     pub(crate) record: Record,
@@ -27,9 +26,9 @@ pub(crate) struct Entry {
 }
 
 /// What the writer finds.
-pub(crate) enum Next {
+pub(crate) enum Next<L> {
     /// The entries; none after [`Queue::wake_writer`].
-    Window(Vec<Entry>),
+    Window(Vec<Entry<L>>),
     /// A checkpoint begins: whoever asked waits for the next file, or for the sender to go.
     Switch(Vec<oneshot::Sender<()>>),
     /// Nothing came within the given time.
@@ -38,9 +37,9 @@ pub(crate) enum Next {
     Closed,
 }
 
-#[derive(Debug, Default)]
-struct Inner {
-    entries: Vec<Entry>,
+#[derive(Debug)]
+struct Inner<L> {
+    entries: Vec<Entry<L>>,
     next_file: Vec<oneshot::Sender<()>>,
     queued: u64,
     bytes: u64,
@@ -53,8 +52,8 @@ struct Inner {
 
 /// The operations waiting for the next window.
 #[derive(Debug)]
-pub(crate) struct Queue {
-    inner: Mutex<Inner>,
+pub(crate) struct Queue<L> {
+    inner: Mutex<Inner<L>>,
     work: Notify,
     space_freed: Notify,
     /// How many entries, in the order they were queued, are durable.
@@ -62,10 +61,18 @@ pub(crate) struct Queue {
     pending_bytes_max: u64,
 }
 
-impl Queue {
+impl<L> Queue<L> {
     pub(crate) fn new(pending_bytes_max: u64) -> Self {
         Self {
-            inner: Mutex::default(),
+            inner: Mutex::new(Inner {
+                entries: Vec::new(),
+                next_file: Vec::new(),
+                queued: 0,
+                bytes: 0,
+                pressed: false,
+                is_woken: false,
+                closed: false,
+            }),
             work: Notify::new(),
             space_freed: Notify::new(),
             durable: watch::Sender::new(0),
@@ -73,12 +80,12 @@ impl Queue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, Inner<L>> {
         self.inner.lock()
     }
 
     /// Queues an entry. Returns false, dropping it, once the queue is closed.
-    pub(crate) fn push(&self, mut entry: Entry) -> bool {
+    pub(crate) fn push(&self, mut entry: Entry<L>) -> bool {
         let first = {
             let mut inner = self.lock();
             if inner.closed {
@@ -97,7 +104,7 @@ impl Queue {
     }
 
     /// The next window: whatever is here, or the first thing to come.
-    pub(crate) async fn next(&self, idle: Option<Duration>) -> Next {
+    pub(crate) async fn next(&self, idle: Option<Duration>) -> Next<L> {
         loop {
             {
                 let mut inner = self.lock();
@@ -162,7 +169,7 @@ impl Queue {
     }
 
     /// Takes what is here without waiting.
-    pub(crate) fn take(&self) -> Vec<Entry> {
+    pub(crate) fn take(&self) -> Vec<Entry<L>> {
         std::mem::take(&mut self.lock().entries)
     }
 

@@ -214,7 +214,7 @@ impl PartitionLog {
             AppendError::Fatal
         })?;
         if state.segments.len() > segments && state.config.cleanup_compact {
-            self.shared.consider_cleaning(self);
+            self.shared.cleaner.add_candidate(self.id(), self);
         }
         match state.class {
             Durability::QuorumFsync => {
@@ -245,7 +245,7 @@ impl PartitionLog {
         if is_open || shared.descriptors.admit(&shared.env) {
             return Ok(());
         }
-        shared.housekeeping.notify_one();
+        shared.housekeeper.wake();
         let none = chronik_io::too_many_open_files();
         let error = FileError::new("open", &self.dir, none);
         Err(AppendError::Storage(error))
@@ -346,9 +346,9 @@ impl PartitionLog {
     fn set_leftover_aside(&self) -> Result<(), FileError> {
         // A file without an owner was torn by the crash; no file at all is not our way.
         if self.dir_owner()?.is_ours() {
-            return self.shared.rename_for_deletion(&self.dir_name);
+            return self.shared.remover.rename_for_deletion(&self.dir_name);
         }
-        if let Some(renamed) = self.shared.rename_aside(&self.dir_name, "-stray")? {
+        if let Some(renamed) = self.shared.remover.rename_aside(&self.dir_name, "-stray")? {
             tracing::warn!(
                 event = "directory_set_aside",
                 renamed,
@@ -427,7 +427,7 @@ impl PartitionLog {
                 state.snapshot_at = Some(state.log_end);
             }
             if state.class == Durability::QuorumMemory {
-                shared.want_roll_sync();
+                shared.housekeeper.request_checkpoint();
             }
         }
         state

@@ -17,6 +17,7 @@ use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
+use crate::shared::remover::WaitsForDirectory;
 
 impl PartitionLog {
     /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
@@ -72,7 +73,7 @@ impl PartitionLog {
     pub async fn set_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         let Some(done) = self.raise_log_start(start)? else {
             // Whoever moved it may still be waiting.
-            self.shared.queue.flush().await;
+            self.shared.journal.queue.flush().await;
             return Ok(false);
         };
         done.await.map_err(|_| LogError::Closed)?;
@@ -136,8 +137,8 @@ impl PartitionLog {
 
     async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
         // The journal knows the log then, and its state record cannot wait behind its creation.
-        self.shared.queue.flush().await;
-        let _alone = self.shared.checkpointing.lock().await;
+        self.shared.journal.queue.flush().await;
+        let _alone = self.shared.housekeeper.checkpointing.lock().await;
         {
             let state = self.lock();
             state.check_change()?;
@@ -213,7 +214,7 @@ impl PartitionLog {
         if state.gate == Gate::Deleted {
             return Err(LogError::NotFound);
         }
-        let renamed = self.shared.rename_aside(&self.dir_name, "-stray")?;
+        let renamed = self.shared.remover.rename_aside(&self.dir_name, "-stray")?;
         state.gate = Gate::Deleted;
         state.dir_is_own = false;
         Ok(renamed)
@@ -228,19 +229,6 @@ impl PartitionLog {
             Ok(done)
         } else {
             Err(LogError::Closed)
-        }
-    }
-
-    /// Keeps appends out until a directory of the same name is gone.
-    pub(crate) fn wait_for_directory(&self) {
-        self.lock().gate = Gate::Busy;
-    }
-
-    /// The directory is free now.
-    pub(crate) fn directory_is_free(&self) {
-        let mut state = self.lock();
-        if state.gate == Gate::Busy {
-            state.gate = Gate::Open;
         }
     }
 
@@ -384,10 +372,10 @@ impl PartitionLog {
         state.forget_aborted();
         if !state.dir_is_own {
             // Nothing of this log is on disk; a directory of its name is somebody else's.
-            self.shared.has_no_directory(&self.dir_name);
+            self.shared.remover.has_no_directory(&self.dir_name);
             return Ok(());
         }
-        self.shared.rename_for_deletion(&self.dir_name)
+        self.shared.remover.rename_for_deletion(&self.dir_name)
     }
 
     /// Renames a segment's files as Kafka does and leaves their removal to the housekeeper.
@@ -405,7 +393,7 @@ impl PartitionLog {
         let path = self.dir.join(name);
         let to = self.dir.join(format!("{name}.deleted"));
         match self.shared.env.disk.rename(&path, &to) {
-            Ok(()) => self.shared.add_file_deletion(to),
+            Ok(()) => self.shared.remover.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             // The longer name needs a directory block.
             Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_there(name)?,
@@ -435,6 +423,19 @@ impl PartitionLog {
             Ok(()) => Ok(()),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(FileError::new("remove", &path, e)),
+        }
+    }
+}
+
+impl WaitsForDirectory for PartitionLog {
+    fn wait_for_directory(&self) {
+        self.lock().gate = Gate::Busy;
+    }
+
+    fn directory_is_free(&self) {
+        let mut state = self.lock();
+        if state.gate == Gate::Busy {
+            state.gate = Gate::Open;
         }
     }
 }

@@ -19,13 +19,12 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
-use super::{Gate, OWNER_FILE, PartitionLog, State, Written};
+use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
 use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers;
-use crate::shared::Shared;
 
 /// What one log's checkpoint has to sync and may say afterwards.
 #[derive(Debug)]
@@ -327,7 +326,7 @@ impl PartitionLog {
             && state.assigned == covered;
         if clean || state.gate == Gate::Deleted {
             state.listed_dirty = false;
-            self.shared.remove_dirty(self);
+            self.shared.housekeeper.remove_dirty(self.id(), self);
             return None;
         }
         // Operations may be on their way into the file being written.

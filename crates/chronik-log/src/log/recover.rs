@@ -22,14 +22,13 @@ use chronik_variants::BrokenVariant;
 use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
-use super::{Gate, PartitionKey, PartitionLog, State};
+use super::{Gate, PartitionKey, PartitionLog, Shared, State};
 use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
 use crate::error::{FileError, unless_out_of_space};
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{Operation, Place, Traced};
 use crate::producers::Producers;
-use crate::shared::Shared;
 
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
 const INDEXED_BYTES_MIN: u64 = 4096;

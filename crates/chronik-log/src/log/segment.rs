@@ -15,7 +15,7 @@ use super::scan::SegmentScan;
 use crate::batch::{Batches, Header};
 use crate::error::FileError;
 use crate::index::{Index, OffsetEntry, TimeEntry};
-use crate::shared::Shared;
+use crate::log::Shared;
 use crate::transactions::TransactionIndex;
 
 /// What a segment is, for tools.
@@ -126,7 +126,7 @@ impl Segment {
             .map_err(|e| FileError::new("open", &self.path, e))?;
         shared.descriptors.note_opened();
         if shared.descriptors.are_scarce() {
-            shared.housekeeping.notify_one();
+            shared.housekeeper.wake();
         }
         self.file = Some(Arc::clone(&file));
         Ok(file)

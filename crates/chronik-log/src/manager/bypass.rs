@@ -15,10 +15,8 @@ use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
 
 use super::housekeeper::checkpoint_logs;
-use crate::journal::queue::Entry;
 use crate::journal::record::{LogId, Record};
-use crate::log::PartitionLog;
-use crate::shared::Shared;
+use crate::log::{Entry, PartitionLog, Shared};
 
 /// The parked appends of one log; never empty.
 #[derive(Debug, Default)]
@@ -116,8 +114,8 @@ impl Bypass {
     /// False if another checkpoint runs, which may take long, or if the journal is short of space:
     /// what is left of it is for the checkpoint that frees a file.
     fn start_checkpoint(&mut self, shared: &Arc<Shared>) -> bool {
-        let alone = Arc::clone(&shared.checkpointing).try_lock_owned();
-        let Some(alone) = alone.ok().filter(|_| shared.files.has_next()) else {
+        let alone = Arc::clone(&shared.housekeeper.checkpointing).try_lock_owned();
+        let Some(alone) = alone.ok().filter(|_| shared.journal.files.has_next()) else {
             return false;
         };
         let mut logs = Vec::with_capacity(self.logs.len());
@@ -135,7 +133,7 @@ impl Bypass {
             own.stats.set_bypass_began(None);
             drop((waiting, alone));
             is_over.store(true, Ordering::Release);
-            own.queue.wake_writer();
+            own.journal.queue.wake_writer();
         });
         true
     }

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use chronik_io::fs::{Disk, OpenMode};
 use chronik_types::{BrokerEpoch, Offset};
 
+use super::callbacks::Callbacks;
 use crate::error::FileError;
 use crate::index::open_if_there;
-use crate::log::PartitionLog;
-use crate::shared::Shared;
+use crate::log::{PartitionLog, Shared};
 
 /// Says that the directory was closed properly; Kafka skips its recovery then.
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -24,6 +24,7 @@ const BROKER_EPOCH: &str = "brokerEpoch";
 /// Writes all of them. `broker_epoch` is that of the broker which stops.
 pub(super) async fn write(
     shared: &Shared,
+    callbacks: &Callbacks,
     logs: &[Arc<PartitionLog>],
     broker_epoch: Option<BrokerEpoch>,
 ) -> Result<(), FileError> {
@@ -63,7 +64,7 @@ pub(super) async fn write(
         (
             "replication-offset-checkpoint",
             text(&|log| {
-                shared
+                callbacks
                     .stable_end(log)
                     .unwrap_or_else(|| log.offsets().log_start)
             }),

@@ -13,12 +13,16 @@ use chronik_io::task::spawn_owner;
 use chronik_types::Instant;
 use tokio::sync::{oneshot, watch};
 
+use super::callbacks::Callbacks;
 use crate::error::LogError;
-use crate::log::{CleanError, Cleanability, CompactionRun, Pace, PartitionLog};
-use crate::shared::Shared;
+use crate::log::{CleanError, Cleanability, CompactionRun, Pace, PartitionLog, Shared};
 
 /// Runs until told to stop.
-pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    callbacks: Arc<Callbacks>,
+    mut stopped: watch::Receiver<bool>,
+) {
     let clock = &shared.env.clock;
     // Since when something is held back: the backoff counts from there, however often others wake
     // the cleaner meanwhile, and however often it changes.
@@ -32,12 +36,12 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
             }
         };
         let timed = tokio::select! {
-            () = shared.cleaning.notified() => false,
+            () = shared.cleaner.woken() => false,
             () = backoff => true,
             _ = stopped.wait_for(|stopped| *stopped) => return,
         };
         let before = since.filter(|_| !timed);
-        since = match round(&shared, &stopped, timed).await {
+        since = match round(&shared, &callbacks, &stopped, timed).await {
             true => before.or_else(|| Some(clock.now())),
             false => None,
         };
@@ -45,24 +49,31 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
 }
 
 /// Compacts until nothing is dirty enough; whether something is held back.
-async fn round(shared: &Arc<Shared>, stopped: &watch::Receiver<bool>, timed: bool) -> bool {
+async fn round(
+    shared: &Arc<Shared>,
+    callbacks: &Callbacks,
+    stopped: &watch::Receiver<bool>,
+    timed: bool,
+) -> bool {
     let mut failed: Vec<Arc<PartitionLog>> = Vec::new();
     loop {
-        let found = consider(shared);
+        let found = consider(shared, callbacks);
         let waiting = found.waiting.iter().chain(&found.dirty);
-        shared.put_to_clean(waiting.chain(&failed));
+        for log in waiting.chain(&failed) {
+            shared.cleaner.put_back(log.id(), log);
+        }
         let is_new = |log: &&Arc<PartitionLog>| !failed.iter().any(|old| Arc::ptr_eq(old, log));
         let Some(log) = found.dirty.iter().find(is_new) else {
             if timed && found.wants_checkpoint {
                 // Nothing else would raise the recovery point of a log that is hardly written to.
-                shared.want_roll_sync();
+                shared.housekeeper.request_checkpoint();
             }
             return !found.waiting.is_empty() || !failed.is_empty();
         };
         if *stopped.borrow() {
             return false;
         }
-        match clean(shared, log, stopped.clone()).await {
+        match clean(shared, callbacks, log, stopped.clone()).await {
             Ok(Some(_)) => {}
             // It is being truncated, switched or deleted, or the node stops.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
@@ -83,11 +94,11 @@ struct Found {
     wants_checkpoint: bool,
 }
 
-fn consider(shared: &Shared) -> Found {
+fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
     let mut found = Found::default();
     let mut dirty = Vec::new();
-    for log in shared.take_to_clean() {
-        let Some(stable) = shared.stable_end(&log) else {
+    for log in shared.cleaner.take_candidates() {
+        let Some(stable) = callbacks.stable_end(&log) else {
             found.waiting.push(log);
             continue;
         };
@@ -107,11 +118,12 @@ fn consider(shared: &Shared) -> Found {
 
 async fn clean(
     shared: &Arc<Shared>,
+    callbacks: &Callbacks,
     log: &Arc<PartitionLog>,
     stopped: watch::Receiver<bool>,
 ) -> Result<Option<CompactionRun>, CleanError> {
-    let _alone = shared.cleaning_alone.lock().await;
-    let Some(stable) = shared.stable_end(log) else {
+    let _alone = shared.cleaner.exclusive.lock().await;
+    let Some(stable) = callbacks.stable_end(log) else {
         return Ok(None);
     };
     let began = shared.env.clock.now();
@@ -131,13 +143,14 @@ async fn clean(
 /// [`clean`] on a task of its own: a swap that has begun must end even if the caller goes away.
 pub(super) async fn clean_detached(
     shared: &Arc<Shared>,
+    callbacks: Arc<Callbacks>,
     log: Arc<PartitionLog>,
     stopped: watch::Receiver<bool>,
 ) -> Result<Option<CompactionRun>, LogError> {
     let (sender, done) = oneshot::channel();
     let own = Arc::clone(shared);
     spawn_owner(&shared.env.exit, "compaction", async move {
-        let _ = sender.send(clean(&own, &log, stopped).await);
+        let _ = sender.send(clean(&own, &callbacks, &log, stopped).await);
     });
     let result = done.await.map_err(|_| LogError::Closed)?;
     Ok(result?)

@@ -19,8 +19,12 @@ impl PartitionLog {
         }
         let end = self.offsets().log_end;
         // A checkpoint skips a log whose creation the journal has not written yet.
-        self.shared().queue.flush().await;
-        self.shared().flush_requests.lock().push(Arc::clone(self));
+        self.shared().journal.queue.flush().await;
+        self.shared()
+            .housekeeper
+            .flush_requests
+            .lock()
+            .push(Arc::clone(self));
         let (sender, done) = oneshot::channel();
         let shared = Arc::clone(self.shared());
         // A task of its own: taken files must be synced even if the caller goes away.

@@ -16,8 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Logs;
 use crate::error::{FileError, LogError};
-use crate::log::{PartitionLog, sync};
-use crate::shared::Shared;
+use crate::log::{PartitionLog, Shared, sync};
 
 /// How long a full disk is given before what it put off is tried again.
 const PUT_OFF: Duration = Duration::from_secs(5);
@@ -41,7 +40,7 @@ pub(super) async fn run(
 ) {
     loop {
         let again = async {
-            if shared.is_put_off() {
+            if shared.housekeeper.is_put_off() {
                 tokio::time::sleep(PUT_OFF).await;
             } else {
                 std::future::pending().await
@@ -52,13 +51,13 @@ pub(super) async fn run(
             // First: a manager that is gone must begin no work in a directory that may be open again.
             _ = closed.wait_for(|closed| *closed) => return,
             () = again => true,
-            () = shared.housekeeping.notified() => false,
+            () = shared.housekeeper.woken() => false,
         };
         if let Err(error) = work(&shared, &logs, again).await {
             if error.is_full() {
                 // Nothing was promised yet: journal files and indexes are tried again later.
                 tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");
-                shared.put_off();
+                shared.housekeeper.put_off();
                 continue;
             }
             shared
@@ -71,17 +70,17 @@ pub(super) async fn run(
 }
 
 async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(), FileError> {
-    match shared.files.prepare_ahead(shared).await {
+    match shared.journal.files.prepare_ahead().await {
         // A checkpoint may free a file instead.
         Err(error) if error.is_full() => {
             tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
         }
         done => done?,
     }
-    let due = shared.since_checkpoint() >= shared.options.checkpoint_bytes;
+    let due = shared.housekeeper.since_checkpoint() >= shared.options.checkpoint_bytes;
     // Each is asked, because asking takes it back.
-    let asked = shared.wants_roll_sync() | (again && shared.takes_up_again());
-    if due || shared.files.wants_checkpoint() || asked {
+    let asked = shared.housekeeper.take_request() | (again && shared.housekeeper.take_put_off());
+    if due || shared.journal.files.wants_checkpoint() || asked {
         checkpoint(shared, false).await?;
     }
     if shared.descriptors.are_scarce() {
@@ -113,7 +112,7 @@ pub(super) async fn checkpoint_detached(
 ) -> Result<(), LogError> {
     let (sender, done) = tokio::sync::oneshot::channel();
     let own = Arc::clone(shared);
-    shared.queue.flush().await;
+    shared.journal.queue.flush().await;
     spawn_owner(&shared.env.exit, "checkpoint", async move {
         let _ = sender.send(checkpoint(&own, everything).await);
     });
@@ -125,43 +124,43 @@ pub(super) async fn checkpoint_detached(
 /// Syncs every dirty log, says so in the journal, and frees the files no operation needs. With
 /// `everything` also what a running node leaves to the kernel.
 async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileError> {
-    let _alone = shared.checkpointing.lock().await;
-    shared.start_checkpoint_count();
+    let _alone = shared.housekeeper.checkpointing.lock().await;
+    shared.housekeeper.start_checkpoint_count();
     // What this checkpoint covers shall lie in files of its own, so that recovery need not read
     // it. Without a free file the journal stays where it is, and the next checkpoint sees to it.
-    let _ = shared.queue.ask_for_next_file().await;
+    let _ = shared.journal.queue.ask_for_next_file().await;
     // The file being written now is the oldest a concurrent append can go into.
-    let mut needed_from = shared.files.current_sequence();
+    let mut needed_from = shared.journal.files.current_sequence();
     if BrokenVariant::JournalRecycledEarly.is_active() {
-        shared.files.recycle(shared, needed_from).await?;
+        shared.journal.files.recycle(needed_from).await?;
     }
-    checkpoint_logs(shared, &shared.dirty(), everything).await;
-    for log in shared.dirty() {
+    checkpoint_logs(shared, &shared.housekeeper.dirty(), everything).await;
+    for log in shared.housekeeper.dirty() {
         if let Some(oldest) = log.settle() {
             needed_from = needed_from.min(oldest);
         }
     }
-    let freed = shared.files.recycle(shared, needed_from).await?;
+    let freed = shared.journal.files.recycle(needed_from).await?;
     shared
         .stats
         .files_recycled
         .fetch_add(freed as u64, Ordering::Relaxed);
     shared.stats.checkpoints.fetch_add(1, Ordering::Relaxed);
-    shared.cleaning.notify_one();
+    shared.cleaner.wake();
     Ok(())
 }
 
 /// Syncs the logs that have requested it, and waits until the journal says so.
 pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
-    let _alone = shared.checkpointing.lock().await;
-    let mut requested = std::mem::take(&mut *shared.flush_requests.lock());
+    let _alone = shared.housekeeper.checkpointing.lock().await;
+    let mut requested = std::mem::take(&mut *shared.housekeeper.flush_requests.lock());
     // A second checkpoint of a log in the same part would rename its epoch file twice.
     requested.sort_by_key(|log| log.id());
     requested.dedup_by(|a, b| Arc::ptr_eq(a, b));
     checkpoint_logs(shared, &requested, true).await;
 }
 
-/// Syncs logs and waits until the journal says so. The caller holds `Shared::checkpointing`.
+/// Syncs logs and waits until the journal says so. The caller holds `HousekeeperState::checkpointing`.
 pub(super) async fn checkpoint_logs(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
@@ -210,7 +209,7 @@ async fn checkpoint_some(
     // One line for all: what is full is full for every one of them.
     if let Some((log, error)) = put_off {
         tracing::warn!(event = "checkpoint_put_off", log, %error, "checkpoint failed; retrying later");
-        shared.put_off();
+        shared.housekeeper.put_off();
     }
     sync(shared, &works).await;
     let mut waits = Vec::with_capacity(works.len());
@@ -219,7 +218,7 @@ async fn checkpoint_some(
         let wait = log.finish_checkpoint(work);
         if wait.is_none() && !log.is_deleted() {
             // It changed meanwhile. If the journal waits for a file, this one may hold it up.
-            shared.housekeeping.notify_one();
+            shared.housekeeper.wake();
         }
         waits.extend(wait);
         if shared.descriptors.are_many() {

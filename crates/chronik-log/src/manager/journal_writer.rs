@@ -23,14 +23,14 @@ use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Offset, TopicName};
 
 use super::bypass::{Bypass, bytes_of};
+use super::callbacks::Callbacks;
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
 use crate::journal::packing::{Fit, Frames, Position};
-use crate::journal::queue::{Entry, Next};
+use crate::journal::queue::Next;
 use crate::journal::record::{LogId, Record};
-use crate::log::PartitionLog;
-use crate::shared::Shared;
+use crate::log::{Entry, PartitionLog, Shared};
 
 /// How often a blocked writer tries again by itself: disk space may return without an event.
 const RETRY: Duration = Duration::from_secs(1);
@@ -40,8 +40,9 @@ const COMMIT_BYTES: usize = 8 << 20;
 
 /// The journal's owner.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(super) struct Writer {
     shared: Arc<Shared>,
+    callbacks: Arc<Callbacks>,
     position: Position,
     /// Frames below are durable.
     durable_frames: u64,
@@ -53,6 +54,8 @@ pub(crate) struct Writer {
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
+    /// One more than the greatest queue index that is done with; older entries may still be held.
+    taken: u64,
     bypass: Bypass,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
@@ -68,18 +71,19 @@ enum Switch {
 }
 
 impl Writer {
-    pub(crate) fn new(
+    pub(super) fn new(
         shared: Arc<Shared>,
+        callbacks: Arc<Callbacks>,
         position: Position,
         logs: BTreeMap<LogId, Arc<PartitionLog>>,
         deleting: BTreeMap<String, (LogId, TopicName)>,
     ) -> Self {
         let catalog_bytes = logs.values().map(|log| state_bytes(log)).sum();
-        shared
-            .files
-            .set_catalog_bytes(&shared.options, catalog_bytes);
+        shared.journal.files.set_catalog_bytes(catalog_bytes);
         Self {
             shared,
+            callbacks,
+            taken: 0,
             catalog_bytes,
             durable_frames: position.frame_sequence,
             position,
@@ -92,7 +96,7 @@ impl Writer {
     }
 
     /// Runs until the queue is closed and empty.
-    pub(crate) async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         if let Err(error) = self.serve().await {
             let reason = format!("the journal failed: {error}");
             self.shared.env.exit.fatal(ExitCode::Storage, &reason).await;
@@ -102,7 +106,7 @@ impl Writer {
     async fn serve(&mut self) -> Result<(), FileError> {
         loop {
             let idle = self.cover_owed.then_some(self.shared.options.idle_cover);
-            match self.shared.queue.next(idle).await {
+            match self.shared.journal.queue.next(idle).await {
                 Next::Window(entries) => {
                     self.bypass.route(entries, &mut self.held);
                     let logs = &self.logs;
@@ -150,10 +154,10 @@ impl Writer {
             has_asked = false;
             let has_moved = self.held.front().is_none_or(|entry| entry.index != front);
             if has_moved && blocked.take().is_some() {
-                self.shared.files.set_writer_blocked(false);
+                self.shared.journal.files.set_writer_blocked(false);
             }
         }
-        self.shared.queue.set_backpressure(false);
+        self.shared.journal.queue.set_backpressure(false);
         Ok(())
     }
 
@@ -183,7 +187,7 @@ impl Writer {
             return Ok(true);
         }
         let has_states = self.held.iter().any(|entry| self.is_known_state(entry));
-        let checkpoint_helps = is_append || self.shared.files.has_older_live();
+        let checkpoint_helps = is_append || self.shared.journal.files.has_older_live();
         Ok((has_states || !checkpoint_helps) && self.rotate(Switch::LastResort).await?)
     }
 
@@ -191,19 +195,20 @@ impl Writer {
     /// false if nothing happened in time, so that the housekeeper is to be woken again.
     async fn wait_for_housekeeper(&mut self, has_asked: bool) -> bool {
         let shared = &*self.shared;
-        shared.files.set_writer_blocked(true);
-        shared.queue.set_backpressure(true);
+        shared.journal.files.set_writer_blocked(true);
+        shared.journal.queue.set_backpressure(true);
         if !has_asked {
-            shared.housekeeping.notify_one();
+            shared.housekeeper.wake();
         }
-        shared.queue.refuse_next_file();
+        shared.journal.queue.refuse_next_file();
         let has_changed = tokio::select! {
             biased;
-            () = shared.files.freed() => true,
-            () = shared.queue.wait_for_work() => true,
+            () = shared.journal.files.freed() => true,
+            () = shared.journal.queue.wait_for_work() => true,
             () = tokio::time::sleep(RETRY) => false,
         };
-        self.bypass.route(shared.queue.take(), &mut self.held);
+        self.bypass
+            .route(shared.journal.queue.take(), &mut self.held);
         has_changed
     }
 
@@ -224,13 +229,14 @@ impl Writer {
     /// Drops the operations of a log that is out of use, none of which was acknowledged. All of them
     /// go, because a gap in their numbers would be taken for corruption.
     fn discard_operations(&mut self, log: &Arc<PartitionLog>) {
-        self.bypass.route(self.shared.queue.take(), &mut self.held);
+        self.bypass
+            .route(self.shared.journal.queue.take(), &mut self.held);
         let mut bytes = 0;
         self.held.retain(|entry| {
             let is_discarded = entry.operation > 0 && Arc::ptr_eq(&entry.log, log);
             if is_discarded {
                 bytes += entry.record.encoded_bytes_max() as u64;
-                self.shared.note_taken(entry.index + 1);
+                self.taken = self.taken.max(entry.index + 1);
             }
             !is_discarded
         });
@@ -254,7 +260,7 @@ impl Writer {
     /// Takes from the front what still fits into the current file.
     fn choose(&mut self) -> Vec<Entry> {
         // One block stays for the frame that covers the last window.
-        let reserve = if self.shared.files.has_next() {
+        let reserve = if self.shared.journal.files.has_next() {
             FRAME_ALIGN
         } else {
             self.reserve(self.position.file.bytes)
@@ -316,11 +322,9 @@ impl Writer {
         self.release(bytes);
         let shared = &*self.shared;
         if self.catalog_bytes != catalog_before
-            && shared
-                .files
-                .set_catalog_bytes(&shared.options, self.catalog_bytes)
+            && shared.journal.files.set_catalog_bytes(self.catalog_bytes)
         {
-            shared.housekeeping.notify_one();
+            shared.housekeeper.wake();
         }
         Ok(())
     }
@@ -329,8 +333,9 @@ impl Writer {
         let held = self.held.iter().map(|entry| entry.index);
         let durable = held.chain(self.bypass.oldest()).min();
         self.shared
+            .journal
             .queue
-            .written(durable.unwrap_or_else(|| self.shared.last_taken()), bytes);
+            .written(durable.unwrap_or(self.taken), bytes);
     }
 
     /// After the sync: durable positions, deferred file changes, the listener, the waiters.
@@ -358,12 +363,12 @@ impl Writer {
             {
                 advanced.insert(id, (Arc::clone(&entry.log), end));
             }
-            self.shared.note_taken(entry.index + 1);
+            self.taken = self.taken.max(entry.index + 1);
             waiters.extend(entry.done);
         }
         if !advanced.is_empty() {
             let advanced: Vec<_> = advanced.into_values().collect();
-            self.shared.tell_listener(&advanced);
+            self.callbacks.notify_listener(&advanced);
         }
         for waiter in waiters {
             // Whoever asked may have gone.
@@ -404,12 +409,12 @@ impl Writer {
             let needed = FRAMES_AT + frame_bytes(catalog_bytes) * 2 + frame_bytes(record_bytes);
             needed + self.reserve(file_bytes) <= file_bytes
         };
-        let files = &self.shared.files;
+        let files = &self.shared.journal.files;
         let file = match switch {
             Switch::ForRecord(bytes) => files.take_next(|file| fits(file, bytes)),
             Switch::LastResort => {
                 let fits = |file| fits(file, SMALL_RECORD_BYTES);
-                files.take_any(&self.shared, catalog_bytes, fits).await?
+                files.take_any(catalog_bytes, fits).await?
             }
         };
         let Some(file) = file else {
@@ -427,7 +432,7 @@ impl Writer {
         };
         let header = FileHeader {
             sequence,
-            first_live: self.shared.files.push_live(sequence, file),
+            first_live: self.shared.journal.files.push_live(sequence, file),
             first_frame: self.position.frame_sequence,
         };
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
@@ -436,7 +441,7 @@ impl Writer {
         }
         frames.prepend(header.encode());
         self.write(frames, FRAMES_AT).await?;
-        self.shared.housekeeping.notify_one();
+        self.shared.housekeeper.wake();
         Ok(true)
     }
 
@@ -463,24 +468,24 @@ impl Writer {
         self.cover_owed = true;
         let took = self.shared.env.clock.now().since(started);
         self.shared.stats.window(bytes, frames.records, took);
-        if self.shared.note_journaled(bytes) {
-            self.shared.housekeeping.notify_one();
-        }
+        self.shared.housekeeper.note_journaled(bytes);
         let begins = self
             .shared
+            .journal
             .files
             .note_use(self.position.at, self.position.file.bytes);
         if begins {
-            self.shared.housekeeping.notify_one();
+            self.shared.housekeeper.wake();
         }
-        if !self.shared.files.has_next() && self.position.at * 2 > self.position.file.bytes {
-            self.shared.housekeeping.notify_one();
+        if !self.shared.journal.files.has_next() && self.position.at * 2 > self.position.file.bytes
+        {
+            self.shared.housekeeper.wake();
         }
         Ok(())
     }
 
     fn forget_deleted(&mut self) {
-        for dir_name in self.shared.take_gone() {
+        for dir_name in self.shared.remover.take_gone() {
             self.deleting.remove(&dir_name);
         }
     }
@@ -503,6 +508,6 @@ fn state_bytes(log: &PartitionLog) -> usize {
 /// Breaks the circle from the queue over its entries' logs back to the queue; writes nothing.
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.shared.queue.abandon();
+        self.shared.journal.queue.abandon();
     }
 }

@@ -25,11 +25,11 @@ use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
 use crate::log::{
-    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, dir_name_of, finish_swaps,
+    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, Shared, dir_name_of, finish_swaps,
     is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
-use crate::shared::{Deletion, Shared};
+use crate::shared::remover::Deletion;
 
 /// What the manager starts with.
 pub(super) struct Recovered {
@@ -94,6 +94,7 @@ pub(super) async fn recover(
         .await
         .map_err(|e| sync(&shared.layout.root, e))?;
     shared
+        .journal
         .files
         .start((header.sequence, recovered.position.file.clone()), free);
     for log in &recovered.logs {
@@ -117,7 +118,7 @@ async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), F
         for work in &works {
             work.log.finish_recovery_checkpoint(work);
             if work.is_partial {
-                shared.put_off();
+                shared.housekeeper.put_off();
             }
         }
     }
@@ -173,7 +174,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         .collect();
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
-    let has_space = |dir| shared.has_space_for(dir, 2 * bytes);
+    let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes);
     let file = match has_space(&dir) && has_space(&shared.layout.root) {
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,
@@ -479,7 +480,7 @@ fn delete_directories(
                 .map_err(|e| FileError::new("check for", &dir, e))?
         {
             deleting.insert(dir_name.clone(), (*id, name.clone()));
-            shared.rename_for_deletion(&dir_name)?;
+            shared.remover.rename_for_deletion(&dir_name)?;
         }
     }
     for entry in disk
@@ -487,7 +488,7 @@ fn delete_directories(
         .map_err(|e| FileError::new("list", root, e))?
     {
         if entry.is_dir && entry.name.ends_with("-delete") {
-            shared.add_deletion(Deletion::Directory {
+            shared.remover.add_deletion(Deletion::Directory {
                 renamed: entry.name,
                 was: None,
             });

@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 
 use crate::error::FileError;
 use crate::index::open_if_there;
+use crate::log::Shared;
 use crate::shared::bandwidth::Bandwidth;
-use crate::shared::{Deletion, Shared};
+use crate::shared::remover::Deletion;
 
 /// So much is freed per second.
 const BYTES_PER_SECOND: u64 = 1 << 30;
@@ -55,7 +56,7 @@ impl Remover {
 
     async fn work(mut self) {
         loop {
-            for deletion in self.shared.take_deletions() {
+            for deletion in self.shared.remover.take_deletions() {
                 report(self.remove(&deletion).await);
             }
             tokio::select! {
@@ -63,7 +64,7 @@ impl Remover {
                 Some(Ok((path, file))) = self.lent.join_next() => {
                     report(self.cut_in_steps(&path, &*file).await);
                 }
-                () = self.shared.removing.notified() => {}
+                () = self.shared.remover.woken() => {}
             }
         }
     }
@@ -79,7 +80,7 @@ impl Remover {
                     .await
                     .map_err(|e| FileError::new("sync", root, e))?;
                 // The old name cannot come back now: the journal may forget it.
-                shared.add_gone(was.iter().cloned().collect());
+                shared.remover.add_gone(was.iter().cloned().collect());
                 let dir = root.join(renamed);
                 let entries = disk
                     .list(&dir)
@@ -98,7 +99,7 @@ impl Remover {
         let Some(file) = open_if_there(&**disk, path, OpenMode::ReadWrite)? else {
             return Ok(());
         };
-        if let Some(back) = self.shared.regions.of(&*file) {
+        if let Some(back) = self.shared.remover.regions.of(&*file) {
             let path = path.to_owned();
             self.lent.spawn(async move {
                 let _ = tokio::time::timeout(LOANS_MAX, back).await;

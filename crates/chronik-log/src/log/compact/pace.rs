@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::CleanError;
 use crate::config::MaintenanceOptions;
-use crate::shared::Shared;
+use crate::log::Shared;
 
 /// How fast a compaction may go, and whether it may go on.
 #[derive(Debug)]
@@ -41,14 +41,14 @@ impl Pace {
             .cleaner_written_bytes
             .fetch_add(written, Ordering::Relaxed);
         let clock = &shared.env.clock;
-        let due = shared.cleaning_bandwidth.spend(clock.now(), read + written);
+        let due = shared.cleaner.bandwidth.spend(clock.now(), read + written);
         let wait = async {
             tokio::select! {
                 () = clock.sleep_until(due) => {}
                 // What was to be waited for at the old rate is forgotten.
                 _ = upkeep.changed() => {}
             }
-            shared.queue.wait_for_journal_space().await;
+            shared.journal.queue.wait_for_journal_space().await;
         };
         let mut stop = stopped.clone();
         tokio::select! {

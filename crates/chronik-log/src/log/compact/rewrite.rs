@@ -10,8 +10,8 @@ use super::filter::{Filter, Verdict};
 use super::source::{CleanError, Walk};
 use crate::batch::{Batches, Header};
 use crate::error::FileError;
+use crate::log::Shared;
 use crate::log::segment::Segment;
-use crate::shared::Shared;
 
 /// The greatest size of a log file: a position in an index is an i32 for Kafka.
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;

@@ -26,7 +26,7 @@ impl PartitionLog {
         damage: &Damage,
         intact: &LogRead,
     ) -> Result<(), LogError> {
-        let _alone = self.shared.cleaning_alone.lock().await;
+        let _alone = self.shared.cleaner.exclusive.lock().await;
         let (facts, source, mut rewrite) = self.plan_splice(damage)?;
         self.check_room()?;
         self.remove_cleaned(facts.base)?;
@@ -72,7 +72,7 @@ impl PartitionLog {
         let facts = state.facts()[at];
         if !facts.settled {
             self.list_dirty(&mut state);
-            self.shared.want_roll_sync();
+            self.shared.housekeeper.request_checkpoint();
             return Err(LogError::Busy);
         }
         state.lowest_cut = None;

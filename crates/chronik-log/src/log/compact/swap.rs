@@ -23,8 +23,7 @@ use super::range::Facts;
 use super::source::CleanError;
 use crate::error::FileError;
 use crate::log::segment::{Segment, file_name};
-use crate::log::{Gate, PartitionLog, State, is_partition_dir};
-use crate::shared::Shared;
+use crate::log::{Gate, PartitionLog, Shared, State, is_partition_dir};
 
 /// What a rewrite did with the records of aborted transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

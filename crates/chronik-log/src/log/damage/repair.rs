@@ -85,7 +85,7 @@ impl PartitionLog {
             self.forget_finding(&mut state, start);
         }
         if state.cleaning.uncleanable.take().is_some() || state.config.cleanup_compact {
-            self.shared.consider_cleaning(&self);
+            self.shared.cleaner.add_candidate(self.id(), &self);
         }
         let repaired = &self.shared.integrity.ranges_repaired;
         repaired.fetch_add(u64::from(is_complete), Ordering::Relaxed);

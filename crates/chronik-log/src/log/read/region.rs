@@ -109,7 +109,11 @@ impl PartitionLog {
         // Each may be the last to hold a descriptor. Counted before the look below, so that the
         // remover cannot come between.
         let max = self.shared.options.open_files_max / 8;
-        let ticket = self.shared.regions.ticket(place.file.identity()?, max)?;
+        let ticket = self
+            .shared
+            .remover
+            .regions
+            .ticket(place.file.identity()?, max)?;
         let mut state = self.lock();
         let end = position + len as u64;
         if state.generations() != place.generations || state.is_in_short_tail(place.base, end) {

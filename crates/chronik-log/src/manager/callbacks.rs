@@ -1,0 +1,55 @@
+//! How the manager's tasks call the server: for durable offsets and for high watermarks.
+
+use std::sync::{Arc, Weak};
+
+use chronik_io::sync::Mutex;
+use chronik_types::Offset;
+
+use crate::log::PartitionLog;
+
+/// Told after each window of the journal.
+pub trait DurableListener: std::fmt::Debug + Send + Sync {
+    /// These logs' durable ends have moved forward to the given offsets (exclusive). Called on
+    /// the journal's task, without locks: it must not block.
+    fn on_durable(&self, advanced: &[(Arc<PartitionLog>, Offset)]);
+}
+
+/// Knows up to where a log's records are final.
+pub trait StableOffsets: std::fmt::Debug + Send + Sync {
+    /// The high watermark (exclusive), from which the log derives its last stable offset;
+    /// `None` while this node does not know it. Compaction stays below. Called without locks.
+    fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
+}
+
+/// The registered callbacks. Weak, because they may own the logs. None is called under a lock.
+#[derive(Debug, Default)]
+pub(super) struct Callbacks {
+    listener: Mutex<Option<Weak<dyn DurableListener>>>,
+    stable_offsets: Mutex<Option<Weak<dyn StableOffsets>>>,
+}
+
+impl Callbacks {
+    pub(super) fn set_listener(&self, listener: Weak<dyn DurableListener>) {
+        *self.listener.lock() = Some(listener);
+    }
+
+    pub(super) fn notify_listener(&self, advanced: &[(Arc<PartitionLog>, Offset)]) {
+        let listener = self.listener.lock().as_ref().and_then(Weak::upgrade);
+        if let Some(listener) = listener {
+            listener.on_durable(advanced);
+        }
+    }
+
+    pub(super) fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
+        *self.stable_offsets.lock() = Some(stable_offsets);
+    }
+
+    /// Up to where a log may be compacted (exclusive); `None` if that is not known now.
+    pub(super) fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        let source = self.stable_offsets.lock().clone();
+        match source {
+            Some(source) => source.upgrade()?.stable_end(log),
+            None => Some(log.offsets().durable_end),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The cleaner's part of the shared state: the logs that may be worth compacting.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use chronik_io::sync::Mutex;
+use tokio::sync::Notify;
+
+use super::bandwidth::Bandwidth;
+use crate::config::LogManagerOptions;
+use crate::journal::record::LogId;
+
+/// The cleaner's pending work and its limits.
+#[derive(Debug)]
+pub(crate) struct CleanerState<L> {
+    is_enabled: bool,
+    work: Notify,
+    /// Weak, because logs point here. The lock is a leaf.
+    candidates: Mutex<BTreeMap<LogId, Weak<L>>>,
+    /// Held during a compaction: one at a time, so that there is one map of keys.
+    pub(crate) exclusive: tokio::sync::Mutex<()>,
+    /// Of all compactions.
+    pub(crate) bandwidth: Bandwidth,
+}
+
+impl<L> CleanerState<L> {
+    pub(super) fn new(options: &LogManagerOptions) -> Self {
+        Self {
+            is_enabled: options.cleaner_enable,
+            work: Notify::new(),
+            candidates: Mutex::default(),
+            exclusive: tokio::sync::Mutex::default(),
+            bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
+        }
+    }
+
+    pub(crate) fn wake(&self) {
+        self.work.notify_one();
+    }
+
+    /// Returns once the cleaner was woken since the last call.
+    pub(crate) async fn woken(&self) {
+        self.work.notified().await;
+    }
+
+    /// A segment of a compacted log was closed, or its settings changed.
+    pub(crate) fn add_candidate(&self, id: LogId, log: &Arc<L>) {
+        if self.is_enabled {
+            self.candidates.lock().insert(id, Arc::downgrade(log));
+            self.wake();
+        }
+    }
+
+    pub(crate) fn take_candidates(&self) -> Vec<Arc<L>> {
+        let taken = std::mem::take(&mut *self.candidates.lock());
+        taken
+            .into_values()
+            .filter_map(|log| log.upgrade())
+            .collect()
+    }
+
+    /// Keeps a candidate for a later round, without waking the cleaner.
+    pub(crate) fn put_back(&self, id: LogId, log: &Arc<L>) {
+        let mut candidates = self.candidates.lock();
+        candidates.entry(id).or_insert_with(|| Arc::downgrade(log));
+    }
+}

@@ -1,0 +1,113 @@
+//! The housekeeper's part of the shared state: the logs with work for a checkpoint, and the reasons
+//! to begin one. Its synchronous locks are leaves.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use chronik_io::sync::Mutex;
+use tokio::sync::Notify;
+
+use crate::journal::record::LogId;
+
+/// The housekeeper's pending work.
+#[derive(Debug)]
+pub(crate) struct HousekeeperState<L> {
+    work: Notify,
+    /// Weak: the manager and the journal writer own the logs, and logs point here.
+    dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
+    /// Held during a checkpoint: one at a time.
+    pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
+    /// Logs that wait in `PartitionLog::flush_to_disk`.
+    pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
+    /// Bytes journaled since the last checkpoint began.
+    since_checkpoint: AtomicU64,
+    checkpoint_bytes: u64,
+    is_requested: AtomicBool,
+    is_put_off: AtomicBool,
+}
+
+impl<L> HousekeeperState<L> {
+    pub(super) fn new(checkpoint_bytes: u64) -> Self {
+        Self {
+            work: Notify::new(),
+            dirty: Mutex::default(),
+            checkpointing: Arc::default(),
+            flush_requests: Mutex::default(),
+            since_checkpoint: AtomicU64::new(0),
+            checkpoint_bytes,
+            is_requested: AtomicBool::new(false),
+            is_put_off: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn wake(&self) {
+        self.work.notify_one();
+    }
+
+    /// Returns once the housekeeper was woken since the last call.
+    pub(crate) async fn woken(&self) {
+        self.work.notified().await;
+    }
+
+    /// Notes that a log has work for a checkpoint.
+    pub(crate) fn add_dirty(&self, id: LogId, log: &Arc<L>) {
+        self.dirty.lock().insert(id, Arc::downgrade(log));
+    }
+
+    pub(crate) fn dirty(&self) -> Vec<Arc<L>> {
+        let dirty = self.dirty.lock();
+        dirty.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Forgets a log, unless a later log of the same partition has replaced it.
+    pub(crate) fn remove_dirty(&self, id: LogId, log: &Arc<L>) {
+        let mut dirty = self.dirty.lock();
+        if dirty
+            .get(&id)
+            .is_some_and(|known| known.as_ptr() == Arc::as_ptr(log))
+        {
+            dirty.remove(&id);
+        }
+    }
+
+    /// Counts journaled bytes, and wakes the housekeeper once they call for a checkpoint.
+    pub(crate) fn note_journaled(&self, bytes: u64) {
+        let before = self.since_checkpoint.fetch_add(bytes, Ordering::Relaxed);
+        if before + bytes >= self.checkpoint_bytes {
+            self.wake();
+        }
+    }
+
+    pub(crate) fn since_checkpoint(&self) -> u64 {
+        self.since_checkpoint.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn start_checkpoint_count(&self) {
+        self.since_checkpoint.store(0, Ordering::Relaxed);
+    }
+
+    /// Requests a checkpoint however little was journaled, as after the roll of a `quorum-memory` log.
+    pub(crate) fn request_checkpoint(&self) {
+        self.is_requested.store(true, Ordering::Relaxed);
+        self.wake();
+    }
+
+    pub(crate) fn take_request(&self) -> bool {
+        self.is_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// The disk was full: a checkpoint is to be tried again.
+    pub(crate) fn put_off(&self) {
+        self.is_put_off.store(true, Ordering::Relaxed);
+        self.wake();
+    }
+
+    pub(crate) fn is_put_off(&self) -> bool {
+        self.is_put_off.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn take_put_off(&self) -> bool {
+        self.is_put_off.swap(false, Ordering::Relaxed)
+    }
+}
