@@ -1,13 +1,20 @@
-//! The layers of `chronik-server`: which of its modules may import which. Tests are exempt.
+//! The layers of `chronik-server` and `chronik-log`: which of their modules may import which. Tests
+//! are exempt.
 
 use super::code::product_code;
 use super::{Finding, SourceFile};
 
-const SOURCES: &str = "crates/chronik-server/src/";
-
 /// (module, level, lower modules that it still must not import). A module imports only from lower
-/// levels, never from its own. ARCHITECTURE.md has the same table.
-const MODULES: &[(&str, u8, &[&str])] = &[
+/// levels, never from its own. ARCHITECTURE.md has the same tables.
+type Module = (&'static str, u8, &'static [&'static str]);
+
+/// The layered crates by their source directories.
+const CRATES: &[(&str, &[Module])] = &[
+    ("crates/chronik-server/src/", SERVER),
+    ("crates/chronik-log/src/", LOG),
+];
+
+const SERVER: &[Module] = &[
     ("resources", 1, &[]),
     ("telemetry", 1, &[]),
     ("net", 2, &[]),
@@ -23,6 +30,23 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("node", 8, &[]),
 ];
 
+const LOG: &[Module] = &[
+    ("batch", 1, &[]),
+    ("codec_pool", 1, &[]),
+    ("config", 1, &[]),
+    ("error", 1, &[]),
+    ("stats", 1, &[]),
+    ("epochs", 2, &[]),
+    ("index", 2, &[]),
+    ("journal", 2, &[]),
+    ("shared", 3, &[]),
+    ("transactions", 3, &[]),
+    ("producers", 4, &["journal", "shared"]),
+    ("log", 5, &[]),
+    ("inspect", 6, &["shared"]),
+    ("manager", 6, &[]),
+];
+
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let sources = files
         .iter()
@@ -31,9 +55,13 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
 }
 
 fn check_file(file: &SourceFile) -> Vec<Finding> {
-    let Some(path) = file.path.strip_prefix(SOURCES) else {
+    let layered = CRATES
+        .iter()
+        .find_map(|(sources, modules)| Some((file.path.strip_prefix(sources)?, *modules)));
+    let Some((path, modules)) = layered else {
         return Vec::new();
     };
+    let module = |name: &str| modules.iter().find(|(known, ..)| *known == name);
     let name = path.split(['/', '.']).next().unwrap_or_default();
     let finding = |line, what| Finding {
         path: file.path.clone(),
@@ -62,10 +90,6 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
         findings.push(finding(code[..at].matches('\n').count() + 1, what));
     }
     findings
-}
-
-fn module(name: &str) -> Option<&'static (&'static str, u8, &'static [&'static str])> {
-    MODULES.iter().find(|(known, ..)| *known == name)
 }
 
 /// The first segment of every path that starts at the crate's root, with its position. `depth`

@@ -25,7 +25,7 @@ fn silent(path: &str, text: &str) {
     assert_eq!(tidy(path, text), Vec::<String>::new(), "{path} {text:?}");
 }
 
-const LOG: &str = "crates/chronik-log/src/a.rs";
+const LOG: &str = "crates/chronik-log/src/log/a.rs";
 
 #[test]
 fn a_rust_file_opens_with_its_doc() {
@@ -286,6 +286,50 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
         "//! A.\n",
         "in no layer",
     );
+}
+
+#[test]
+fn a_cycle_in_the_log_crate_is_a_finding_also_through_the_crate_root() {
+    let code = |line: &str| format!("//! A.\n{line}\n");
+    let path = |file: &str| format!("crates/chronik-log/src/{file}");
+    silent(&path("log.rs"), &code("use crate::{journal, shared};"));
+    silent(&path("shared.rs"), &code("/// See [`crate::LogManager`]."));
+    for (file, line, part) in [
+        (
+            "shared.rs",
+            "use crate::log::PartitionLog;",
+            "2: shared must not import log",
+        ),
+        (
+            "producers.rs",
+            "use super::log::State;",
+            "2: producers must not import log",
+        ),
+        (
+            "journal/files.rs",
+            "use super::super::shared;",
+            "2: journal must not import shared",
+        ),
+        (
+            "log/a.rs",
+            "fn f() { crate::manager::f() }",
+            "2: log must not import manager",
+        ),
+        (
+            "journal/queue.rs",
+            "use crate::PartitionLog;",
+            "not the crate's root",
+        ),
+        (
+            "log.rs",
+            "use crate::{shared, LogManager};",
+            "not the crate's root",
+        ),
+        ("shared.rs", "use super::*;", "not the crate's root"),
+        ("tier.rs", "", "in no layer"),
+    ] {
+        says(&path(file), &code(line), part);
+    }
 }
 
 #[test]
