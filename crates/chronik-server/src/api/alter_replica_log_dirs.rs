@@ -80,7 +80,7 @@ fn find(context: &Context, topic: &str, partition: PartitionId) -> ErrorCode {
         return ErrorCode::UnknownTopicOrPartition;
     };
     match context.node.partition(topic.id, partition) {
-        Ok(held) if held.log.is_offline() => ErrorCode::KafkaStorageError,
+        Ok(held) if held.check_online().is_err() => ErrorCode::KafkaStorageError,
         Ok(_) => ErrorCode::None,
         Err(PartitionError::NotLeader(_)) => ErrorCode::ReplicaNotAvailable,
         Err(error) => of_partition(&error),

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_log::PartitionLog;
 use chronik_protocol::generated::describe_log_dirs_request::DescribeLogDirsRequest;
 use chronik_protocol::generated::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -16,6 +15,7 @@ use chronik_protocol::generated::describe_log_dirs_response::{
 };
 
 use super::{Access, Context, Handled, Handler};
+use crate::replica::partition::CleanupStatus;
 
 pub(super) struct DescribeLogDirs;
 
@@ -47,10 +47,12 @@ impl Handler for DescribeLogDirs {
                 topics.entry(partition.topic.to_string()).or_default().push(
                     DescribeLogDirsPartition {
                         partition_index: index,
-                        partition_size: bytes(partition.log.size_bytes()),
+                        partition_size: bytes(partition.size_bytes()),
                         offset_lag: 0,
                         is_future_key: false,
-                        upkeep: request.include_upkeep.then(|| upkeep(&partition.log)),
+                        upkeep: request
+                            .include_upkeep
+                            .then(|| upkeep(partition.cleanup_status())),
                     },
                 );
             }
@@ -82,10 +84,9 @@ fn bytes(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn upkeep(log: &PartitionLog) -> PartitionUpkeep {
+fn upkeep(status: CleanupStatus) -> PartitionUpkeep {
     let mut told = PartitionUpkeep::default();
-    if log.config().cleanup_compact {
-        let compaction = log.compaction();
+    if let Some(compaction) = status.compaction {
         told.compacted_up_to = compaction.cleaned_offset.get();
         told.clean_bytes = bytes(compaction.clean_bytes);
         told.dirty_bytes = bytes(compaction.dirty_bytes);
@@ -98,7 +99,7 @@ fn upkeep(log: &PartitionLog) -> PartitionUpkeep {
             told.compaction_total_bytes = bytes(running.total_bytes);
         }
     }
-    if let Some(next) = log.next_deletion() {
+    if let Some(next) = status.next_deletion {
         told.next_deletion_up_to = next.upto.get();
         told.next_deletion_bytes = bytes(next.bytes);
         told.next_deletion_ms = next.due.map_or(-1, |due| due.as_millis());

@@ -43,7 +43,7 @@ impl Handler for DescribeProducers {
                 match held {
                     Err(code) => response.error_code = code.code(),
                     Ok(partition) => {
-                        let producers = partition.log.producers();
+                        let producers = partition.active_producers();
                         response.active_producers = producers
                             .into_iter()
                             .map(|producer| ProducerState {

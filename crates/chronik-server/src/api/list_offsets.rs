@@ -13,7 +13,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use chronik_controller::acl::AclOperation;
-use chronik_io::task;
 use chronik_protocol::generated::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -28,7 +27,7 @@ use chronik_types::{
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
 use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TimeQuery};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -174,7 +173,7 @@ async fn look_up(
     };
     // A log without records has no epoch yet: the next record will have the leader's.
     let earliest = || {
-        let epoch = partition.log.epoch_at(positions.log_start);
+        let epoch = partition.epoch_at(positions.log_start);
         at(positions.log_start, epoch.unwrap_or(positions.leader_epoch))
     };
     let found = match asked.timestamp {
@@ -182,20 +181,10 @@ async fn look_up(
         LATEST => Ok(None),
         EARLIEST | EARLIEST_LOCAL => earliest(),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
-        MAX_TIMESTAMP => {
-            search(partition, move |log| {
-                let found = log.max_timestamp(end)?;
-                Ok(found.map(|(offset, timestamp)| (offset, timestamp, log.epoch_at(offset))))
-            })
-            .await
-        }
+        MAX_TIMESTAMP => search(partition, TimeQuery::Greatest, end).await,
         timestamp => {
-            search(partition, move |log| {
-                let timestamp = Timestamp::from_millis(timestamp);
-                let found = log.offset_for_timestamp(timestamp, end)?;
-                Ok(found.map(|(offset, timestamp, epoch)| (offset, timestamp, Some(epoch))))
-            })
-            .await
+            let query = TimeQuery::AtOrAfter(Timestamp::from_millis(timestamp));
+            search(partition, query, end).await
         }
     }?;
     if found.is_none() && !positions.has_caught_up {
@@ -212,19 +201,13 @@ const fn not_yet(version: i16) -> ErrorCode {
     }
 }
 
-type Hit = Option<(Offset, Timestamp, Option<LeaderEpoch>)>;
-
-/// Searches the log on a thread of the pool: it may have to read.
 async fn search(
-    partition: &Arc<Partition>,
-    find: impl FnOnce(&chronik_log::PartitionLog) -> Result<Hit, chronik_log::ReadError>
-    + Send
-    + 'static,
+    partition: &Partition,
+    query: TimeQuery,
+    end: Offset,
 ) -> Result<Option<Found>, ErrorCode> {
-    let log = Arc::clone(&partition.log);
-    let hit = task::blocking(move || find(&log))
-        .await
-        .map_err(|error| of_read(&error))?;
+    let hit = partition.find_by_time(query, end).await;
+    let hit = hit.map_err(|error| of_read(&error))?;
     Ok(hit.map(|(offset, timestamp, epoch)| Found {
         offset,
         timestamp: Some(timestamp),

@@ -483,7 +483,7 @@ async fn append(
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
     // With state, the log checks the order: the earlier batch may have reached another leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
-        && !partition.log.has_producer(batch.producer_id())
+        && !partition.has_producer(batch.producer_id())
     {
         return Err(Rejected::EarlierBatchRefused(code));
     }

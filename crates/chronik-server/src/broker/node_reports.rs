@@ -53,7 +53,7 @@ impl NodeReport {
             let (topic, id) = partition.key();
             let state = image.topic_by_id(topic)?.partition(id)?;
             let is_moving = state.reassignment.is_some() || image.planned_move(topic, id).is_some();
-            (scope == Scope::All || is_moving).then(|| ((topic, id), partition.log.size_bytes()))
+            (scope == Scope::All || is_moving).then(|| ((topic, id), partition.size_bytes()))
         });
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),

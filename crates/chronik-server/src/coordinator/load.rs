@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::{Clock, task};
-use chronik_log::{ControlRecord, PartitionLog, ReadError};
+use chronik_log::{ControlRecord, ReadError};
 use chronik_protocol::{BatchIter, RecordIter};
 use chronik_types::{LeaderEpoch, Offset, ProducerId};
 use tokio::sync::oneshot;
@@ -84,8 +84,8 @@ pub(super) async fn load<S: ServedShard>(
     settings: S::Settings,
     warm: Option<Loaded<S>>,
 ) -> Option<Loaded<S>> {
-    let offsets = partition.log.offsets();
-    let warm = warm.filter(|warm| warm.is_of(&partition.log));
+    let offsets = partition.log_offsets();
+    let warm = warm.filter(|warm| warm.is_of(partition));
     let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, offsets.log_start));
     let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
     while loaded.next < offsets.log_end {
@@ -140,8 +140,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
     settings: &S::Settings,
     mut stop: oneshot::Receiver<()>,
 ) -> Option<Loaded<S>> {
-    let log = &partition.log;
-    let mut loaded: Loaded<S> = Loaded::new(settings.clone(), log.offsets().log_start);
+    let mut loaded: Loaded<S> = Loaded::new(settings.clone(), partition.log_offsets().log_start);
     loop {
         let readable = |partition: &Partition| match partition.readable(None) {
             Err(PartitionError::NotLeader(_)) => Ok(None),
@@ -159,7 +158,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
         if upto == loaded.next {
             continue;
         }
-        let pause = if loaded.is_of(log) {
+        let pause = if loaded.is_of(partition) {
             let (taken, result) = loaded.step(partition, upto, false).await;
             loaded = taken;
             result.ok()?;
@@ -167,7 +166,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
             if has_more { Duration::ZERO } else { PAUSE }
         } else {
             // A corrupt leader epoch, which no checksum covers, fails this check until it is repaired.
-            loaded = Loaded::new(settings.clone(), log.offsets().log_start);
+            loaded = Loaded::new(settings.clone(), partition.log_offsets().log_start);
             RETRY
         };
         tokio::select! {
@@ -221,9 +220,9 @@ impl<S: ServedShard> Loaded<S> {
 
     /// Whether the log still holds what was taken over. After an unclean election it may have been
     /// cut, and written anew in a later epoch; where the epochs agree, so does all before.
-    fn is_of(&self, log: &PartitionLog) -> bool {
-        let offsets = log.offsets();
-        let last = || log.epoch_at(Offset::new(self.next.get() - 1));
+    fn is_of(&self, partition: &Partition) -> bool {
+        let offsets = partition.log_offsets();
+        let last = || partition.epoch_at(Offset::new(self.next.get() - 1));
         self.next <= offsets.log_end && (self.next <= offsets.log_start || last() == self.epoch)
     }
 
@@ -249,8 +248,7 @@ impl<S: ServedShard> Loaded<S> {
         upto: Offset,
         leads: bool,
     ) -> Result<(), Stopped> {
-        let log = &partition.log;
-        let read = match log.read(self.next, STEP_BYTES, upto, true) {
+        let read = match partition.read_for_replay(self.next..upto, STEP_BYTES) {
             Ok(read) => read,
             // What lay there was compacted away or deleted meanwhile.
             Err(ReadError::OutOfRange { log_start, .. }) if log_start > self.next => {
@@ -270,14 +268,14 @@ impl<S: ServedShard> Loaded<S> {
             Err(error) => return Err(error.into()),
         };
         self.failures = 0;
-        if !leads && !self.is_of(log) {
+        if !leads && !self.is_of(partition) {
             // It was cut meanwhile, and what was read may belong to another history.
             return Err(ReadError::Closed.into());
         }
         if read.batches.is_empty() {
             // Compaction has removed what was at its end.
             self.next = upto;
-            self.epoch = log.epoch_at(Offset::new(upto.get() - 1));
+            self.epoch = partition.epoch_at(Offset::new(upto.get() - 1));
             self.damage_ends(partition, upto);
             return Ok(());
         }
@@ -308,7 +306,7 @@ impl<S: ServedShard> Loaded<S> {
     /// Goes on where the log is found again without what lies at `next`.
     fn pass_over(&mut self, partition: &Partition, upto: Offset) -> Result<(), Stopped> {
         self.damage_begins(partition, self.next)?;
-        self.next = partition.log.next_indexed(self.next)?.min(upto);
+        self.next = partition.offset_after_corrupt(self.next)?.min(upto);
         if self.next == upto {
             self.damage_ends(partition, upto);
         }
@@ -317,9 +315,7 @@ impl<S: ServedShard> Loaded<S> {
 
     /// Nothing is passed over that another replica still has.
     fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
-        // Starts the repair. If the log cannot be read now, the next attempt does.
-        let _ = partition.log.locate_damage(at);
-        let finding = partition.log.finding_at(at);
+        let finding = partition.report_corrupt(at);
         let is_lost = finding.is_some_and(|finding| finding.is_lost);
         if !is_lost && partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);

@@ -177,7 +177,7 @@ async fn a_state_goes_on_through_leader_epochs_until_another_node_has_led() {
         let runtime = Arc::clone(&node.runtime);
         let asked = tokio::spawn(async move { runtime.ask(PARTITION, 2, None).await });
         let held = node.replicas.get(TOPIC, PARTITION).unwrap();
-        while held.log.offsets().log_end == Offset::ZERO {
+        while held.log_offsets().log_end == Offset::ZERO {
             tokio::task::yield_now().await;
         }
         // The other replica, which lacks it, is not waited for any more.
@@ -212,10 +212,10 @@ async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_
     let (held, end) = (node.replicas.get(TOPIC, PARTITION).unwrap(), Offset::new(3));
     let mut asked = pin!(node.add(1));
     let appended = async {
-        while held.log.offsets().log_end < end {
+        while held.log_offsets().log_end < end {
             tokio::task::yield_now().await;
         }
-        held.log.durable(end).await;
+        held.inspect().log.durable(end).await;
     };
     tokio::select! {
         biased;

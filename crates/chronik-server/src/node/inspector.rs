@@ -6,27 +6,17 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use chronik_controller::MetadataImage;
-use chronik_log::PartitionLog;
 use chronik_raft::{Leadership, Member};
 use tokio::sync::watch;
 
 use crate::broker::Broker;
-use crate::replica::partition::ReplicaStatus;
+pub use crate::replica::partition::Replica;
 
 /// See the module's documentation. Cheap to clone.
 #[derive(Clone)]
 pub struct Inspector {
     node: Weak<Broker>,
     leadership: watch::Receiver<Leadership>,
-}
-
-/// A partition's replica on a node.
-#[derive(Clone)]
-pub struct Replica {
-    /// Its log, which says whose it is.
-    pub log: Arc<PartitionLog>,
-    /// `None` between two roles.
-    pub status: Option<ReplicaStatus>,
 }
 
 impl Inspector {
@@ -83,10 +73,9 @@ impl Inspector {
     #[must_use]
     pub fn replicas(&self) -> Vec<Replica> {
         let held = self.node.upgrade().map(|node| node.replicas.all());
-        let replica = |partition: Arc<crate::replica::partition::Partition>| Replica {
-            status: partition.status(),
-            log: Arc::clone(&partition.log),
-        };
-        held.into_iter().flatten().map(replica).collect()
+        held.into_iter()
+            .flatten()
+            .map(|partition| partition.inspect())
+            .collect()
     }
 }

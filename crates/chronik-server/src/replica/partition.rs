@@ -8,16 +8,20 @@
 //! - `follower`: appending and truncating as the leader says.
 //! - `read`: reads for consumers.
 //! - `catch_up`: throttling and syncing the backlog of a replica that is not in sync.
+//! - `storage`: what other layers may know of the log, and retention.
+//! - `damage`: corrupt ranges and their repair.
 //! - `status`: a snapshot for the simulation's checks.
 //! - `transactions`: verification guards and markers.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
 
 mod catch_up;
+mod damage;
 mod follower;
 mod leader;
 mod read;
 mod status;
+mod storage;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -41,7 +45,8 @@ use tokio::sync::{Notify, oneshot};
 pub(crate) use follower::{AfterFetch, NextFetch};
 pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
 pub(crate) use read::{ReadRequest, Records};
-pub use status::ReplicaStatus;
+pub use status::{Replica, ReplicaStatus};
+pub(crate) use storage::{CleanupStatus, TimeQuery};
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
@@ -178,11 +183,11 @@ impl FetchWaiter {
     }
 }
 
-/// See the module's documentation.
+/// This node's replica of one partition.
 pub(crate) struct Partition {
     pub(crate) topic: TopicName,
     pub(crate) partition: PartitionId,
-    pub(crate) log: Arc<PartitionLog>,
+    pub(in crate::replica) log: Arc<PartitionLog>,
     /// Its topic's; other partitions count there, too.
     pub(crate) traffic: Arc<TopicTraffic>,
     replication: Arc<Replication>,
@@ -555,7 +560,7 @@ impl Partition {
     }
 
     /// Records were deleted from the log's start: readers and followers are to know.
-    pub(crate) fn on_deleted(&self) {
+    pub(in crate::replica) fn on_deleted(&self) {
         self.lock().notify_log_start();
     }
 }

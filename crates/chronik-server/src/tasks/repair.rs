@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_io::task;
 use chronik_log::{Damage, LogError, LogRead};
 use chronik_types::{ChronikVersion, LeaderEpoch, NodeId, Offset};
 
@@ -81,14 +80,12 @@ fn hand_over(partition: &Partition, episode: &mut Episode) {
 
 async fn repair_partition(node: &Broker, partition: &Partition, episode: &mut Episode) {
     let mut logged = std::mem::take(&mut episode.failures);
-    for finding in partition.log.findings() {
+    for finding in partition.corrupt_ranges() {
         let mut from = finding.from;
         let Err(failure) = repair_range(node, partition, &mut from).await else {
             continue;
         };
-        partition
-            .log
-            .set_lost(from, matches!(failure, Failure::Lost(_)));
+        partition.set_range_lost(from, matches!(failure, Failure::Lost(_)));
         let reason = match failure {
             Failure::Busy => continue,
             Failure::Lost(reason) => reason.to_owned(),
@@ -109,13 +106,12 @@ async fn repair_range(
 ) -> Result<(), Failure> {
     let first = *from;
     loop {
-        let (log, offset) = (Arc::clone(&partition.log), *from);
-        let located = task::blocking(move || log.locate_damage(offset)).await;
-        let Some(damage) = located.map_err(|error| Failure::Other(error.to_string()))? else {
+        let planned = partition.plan_repair(*from).await;
+        let Some((damage, end)) = planned.map_err(|error| Failure::Other(error.to_string()))?
+        else {
             return Ok(());
         };
         *from = damage.offsets.start;
-        let end = partition.log.repair_end(&damage);
         let (source, upto) = repair_piece(node, partition, &damage, end).await?;
         if upto == end {
             tracing::warn!(event = "segment_repaired", partition = %partition.name(), from = %first, %upto, %source, "repaired a corrupt range with another replica's batches");
@@ -153,7 +149,7 @@ async fn repair_piece(
     let requests = [Offset::new(end.get() - 1), end].map(|offset| RangeFetch {
         partition: key,
         offsets: damage.offsets.start..end,
-        witness: partition.log.epoch_at(offset).map(|epoch| (offset, epoch)),
+        witness: partition.epoch_at(offset).map(|epoch| (offset, epoch)),
     });
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
@@ -167,7 +163,7 @@ async fn repair_piece(
             Ok(None) | Err(_) => continue,
         };
         let upto = intact.next_offset;
-        match partition.log.repair(damage.clone(), intact).await {
+        match partition.repair(damage.clone(), intact).await {
             Ok(()) => return Ok((other, upto)),
             Err(LogError::Corrupt(_)) => {}
             Err(LogError::Busy) => return Err(Failure::Busy),

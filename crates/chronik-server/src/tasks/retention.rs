@@ -44,16 +44,9 @@ pub(crate) async fn run(node: &Broker) {
 
 /// Whether more is to go after a checkpoint.
 async fn apply(node: &Broker, partition: &Partition) -> bool {
-    let now = node.env.clock.wall();
-    let upto = match partition.positions(None) {
-        Ok(positions) => positions.high_watermark,
-        // What is too old or too much its leader knows; here only files below the start go.
-        Err(_) => partition.log.offsets().log_start,
-    };
-    match partition.log.apply_retention(now, upto).await {
+    match partition.apply_retention(node.env.clock.wall()).await {
         Ok(retained) => {
             if retained.freed > 0 {
-                partition.on_deleted();
                 tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, "deleted old segments");
             }
             retained.wants_checkpoint

@@ -273,7 +273,7 @@ impl Plan {
         answers.filter_map(|(partition, answer)| {
             let held = partition.found.as_ref().ok()?;
             let is_past_end = answer.data.error_code == ErrorCode::OffsetOutOfRange.code()
-                && partition.request.fetch_offset >= held.log.offsets().log_start.get();
+                && partition.request.fetch_offset >= held.log_offsets().log_start.get();
             is_past_end.then_some(answer)
         })
     }

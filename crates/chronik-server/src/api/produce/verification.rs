@@ -117,7 +117,7 @@ fn begin(
     let partition = context.node.partition(topic, number)?;
     let guard = partition.begin_verification(write);
     let guard = guard.map_err(Rejected::Produce)?;
-    Ok(guard.map(|guard| (guard, partition.log.key().topic_partition())))
+    Ok(guard.map(|guard| (guard, partition.topic_partition())))
 }
 
 fn refusal(code: ErrorCode, text: Option<String>) -> Rejected {

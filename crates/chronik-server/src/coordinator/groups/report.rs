@@ -274,8 +274,8 @@ impl GroupCoordinator {
         let held = self.runtime.replicas.get(topic.id, partition).ok()?;
         let node = self.runtime.replicas.replication().node;
         let is_in_sync = topic.partition(partition)?.isr.contains(&node);
-        (is_in_sync && !held.log.is_offline()).then(|| {
-            let offsets = held.log.offsets();
+        (is_in_sync && held.check_online().is_ok()).then(|| {
+            let offsets = held.log_offsets();
             Reach {
                 log_start: offsets.log_start,
                 high_watermark: held.high_watermark(),

@@ -176,7 +176,7 @@ async fn damage_is_passed_over_only_where_nobody_else_may_have_what_was_there() 
     pause().await;
     assert!(!loading.is_finished(), "the repair has not given up");
 
-    led.partition.log.set_lost(Offset::new(1), true);
+    led.partition.set_range_lost(Offset::new(1), true);
     let loaded = loading.await.unwrap().expect("this node leads");
     assert_eq!((loaded.records, loaded.damaged), (1, 1));
 }
@@ -184,7 +184,7 @@ async fn damage_is_passed_over_only_where_nobody_else_may_have_what_was_there() 
 #[tokio::test(start_paused = true)]
 async fn the_only_in_sync_replica_loads_what_the_repair_restores() {
     let led = Led::new(&[NODE], &[]).await;
-    let (log, last) = (&led.partition.log, Offset::new(1));
+    let (log, last) = (led.partition.inspect().log, Offset::new(1));
     let intact = log.read_verified(last, 1, last.next()).unwrap();
     let flip = |bytes: &mut Vec<u8>| *bytes.last_mut().unwrap() ^= 1;
     assert!(led.disk.damage(Path::new(LOG), flip));

@@ -75,7 +75,7 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
     let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
     for partition in &partitions {
         let (topic, _) = partition.key();
-        *sizes.entry(topic).or_default() += partition.log.size_bytes();
+        *sizes.entry(topic).or_default() += partition.size_bytes();
     }
     scrape.gauge(
         "log_size_bytes",
@@ -95,7 +95,7 @@ fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
         if let Ok(positions) = partition.positions(None) {
             let lag = positions.high_watermark.get() - positions.stable.last_stable_offset.get();
             lag_max = lag_max.max(u64::try_from(lag).unwrap_or(0));
-            late += u64::from(partition.log.has_transaction_idle_since(late_since));
+            late += u64::from(partition.has_transaction_idle_since(late_since));
         }
     }
     let help = "The most offsets by which a partition led by this node has its last stable offset behind its high watermark.";

@@ -53,6 +53,16 @@ impl Records {
 }
 
 impl Partition {
+    /// Reads at least one batch as it is stored, for a coordinator that replays the log up to an offset
+    /// that it knows to be committed. May wait for the disk.
+    pub(crate) fn read_for_replay(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<LogRead, ReadError> {
+        self.log.read(offsets.start, bytes_max, offsets.end, true)
+    }
+
     /// Reads committed batches, up to the high watermark or the last stable offset in `positions`.
     pub(crate) async fn read(
         &self,

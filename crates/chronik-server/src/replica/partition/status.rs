@@ -1,5 +1,8 @@
 //! How a partition stands on this node, for those who only look on.
 
+use std::sync::Arc;
+
+use chronik_log::PartitionLog;
 use chronik_types::{LeaderEpoch, Offset, PartitionEpoch};
 
 use super::{Partition, Role};
@@ -19,7 +22,24 @@ pub struct ReplicaStatus {
     pub last_stable_offset: Offset,
 }
 
+/// A partition's replica on a node.
+#[derive(Clone)]
+pub struct Replica {
+    /// Its log, which says whose it is.
+    pub log: Arc<PartitionLog>,
+    /// `None` between two roles.
+    pub status: Option<ReplicaStatus>,
+}
+
 impl Partition {
+    /// For the simulation, which compares the logs of replicas.
+    pub(crate) fn inspect(&self) -> Replica {
+        Replica {
+            status: self.status(),
+            log: Arc::clone(&self.log),
+        }
+    }
+
     /// `None` between two roles.
     pub(crate) fn status(&self) -> Option<ReplicaStatus> {
         let state = self.lock();

@@ -1,0 +1,54 @@
+//! The corrupt ranges of a partition's log: locating, skipping and repairing them.
+//!
+//! Absent: fetching intact batches from other replicas, which `tasks/repair.rs` does.
+
+use std::sync::Arc;
+
+use chronik_io::task;
+use chronik_log::{Damage, Finding, LogError, LogRead, ReadError};
+use chronik_types::Offset;
+
+use super::Partition;
+
+impl Partition {
+    /// The corrupt ranges that are known and not repaired.
+    pub(crate) fn corrupt_ranges(&self) -> Vec<Finding> {
+        self.log.findings()
+    }
+
+    /// Reports that a read at `offset` has failed, which starts a repair. Returns the corrupt range
+    /// there, if one is found. May wait for the disk.
+    pub(crate) fn report_corrupt(&self, offset: Offset) -> Option<Finding> {
+        // If the log cannot be read now, the caller's next attempt reports it.
+        let _ = self.log.locate_damage(offset);
+        self.log.finding_at(offset)
+    }
+
+    /// The next offset after a corrupt one from which the log can be read. May wait for the disk.
+    pub(crate) fn offset_after_corrupt(&self, offset: Offset) -> Result<Offset, ReadError> {
+        self.log.next_indexed(offset)
+    }
+
+    /// What is still corrupt at `from`, and the offset up to which another replica has to supply it.
+    pub(crate) async fn plan_repair(
+        &self,
+        from: Offset,
+    ) -> Result<Option<(Damage, Offset)>, ReadError> {
+        let log = Arc::clone(&self.log);
+        let located = task::blocking(move || log.locate_damage(from)).await?;
+        Ok(located.map(|damage| {
+            let end = self.log.repair_end(&damage);
+            (damage, end)
+        }))
+    }
+
+    /// Replaces the start of a corrupt range with another replica's batches.
+    pub(crate) async fn repair(&self, damage: Damage, intact: LogRead) -> Result<(), LogError> {
+        self.log.repair(damage, intact).await
+    }
+
+    /// Records whether no replica can supply the corrupt range that begins at `from`.
+    pub(crate) fn set_range_lost(&self, from: Offset, is_lost: bool) {
+        self.log.set_lost(from, is_lost);
+    }
+}

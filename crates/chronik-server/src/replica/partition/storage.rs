@@ -1,0 +1,105 @@
+//! What other layers may know of a partition's log, and its retention.
+//!
+//! The log is private to `replica`, so that every append and truncation passes the replica state.
+
+use std::sync::Arc;
+
+use chronik_io::task;
+use chronik_log::{
+    ActiveProducer, Compaction, LogError, LogOffsets, NextDeletion, ReadError, Retained,
+};
+use chronik_types::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicPartition};
+
+use super::Partition;
+
+/// What compaction and retention have done to a replica, and will do next.
+pub(crate) struct CleanupStatus {
+    /// `None` unless the topic is compacted.
+    pub(crate) compaction: Option<Compaction>,
+    pub(crate) next_deletion: Option<NextDeletion>,
+}
+
+/// Which record a search by time finds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TimeQuery {
+    /// The first one with this timestamp or a later one.
+    AtOrAfter(Timestamp),
+    /// The first one with the greatest timestamp.
+    Greatest,
+}
+
+impl Partition {
+    pub(crate) fn topic_partition(&self) -> TopicPartition {
+        self.log.key().topic_partition()
+    }
+
+    /// The offsets of this replica in any role, including records that are not committed.
+    pub(crate) fn log_offsets(&self) -> LogOffsets {
+        self.log.offsets()
+    }
+
+    /// Bytes of this replica's segments.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.log.size_bytes()
+    }
+
+    /// The leader epoch in which the record at `offset` was written.
+    pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.log.epoch_at(offset)
+    }
+
+    pub(crate) fn active_producers(&self) -> Vec<ActiveProducer> {
+        self.log.producers()
+    }
+
+    pub(crate) fn has_producer(&self, id: ProducerId) -> bool {
+        self.log.has_producer(id)
+    }
+
+    /// Whether a transaction is open whose producer has not written here since `time`.
+    pub(crate) fn has_transaction_idle_since(&self, time: Timestamp) -> bool {
+        self.log.has_transaction_idle_since(time)
+    }
+
+    /// The offset, timestamp and leader epoch of a record below `end`. Reads on a thread of the pool.
+    pub(crate) async fn find_by_time(
+        &self,
+        query: TimeQuery,
+        end: Offset,
+    ) -> Result<Option<(Offset, Timestamp, Option<LeaderEpoch>)>, ReadError> {
+        let log = Arc::clone(&self.log);
+        task::blocking(move || match query {
+            TimeQuery::AtOrAfter(wanted) => {
+                let found = log.offset_for_timestamp(wanted, end)?;
+                Ok(found.map(|(offset, timestamp, epoch)| (offset, timestamp, Some(epoch))))
+            }
+            TimeQuery::Greatest => {
+                let found = log.max_timestamp(end)?;
+                Ok(found.map(|(offset, timestamp)| (offset, timestamp, log.epoch_at(offset))))
+            }
+        })
+        .await
+    }
+
+    pub(crate) fn cleanup_status(&self) -> CleanupStatus {
+        let is_compacted = self.log.config().cleanup_compact;
+        CleanupStatus {
+            compaction: is_compacted.then(|| self.log.compaction()),
+            next_deletion: self.log.next_deletion(),
+        }
+    }
+
+    /// Deletes committed segments that retention does not keep. A follower deletes only those below
+    /// its log start offset, which the leader sets.
+    pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
+        let upto = match self.positions(None) {
+            Ok(positions) => positions.high_watermark,
+            Err(_) => self.log.offsets().log_start,
+        };
+        let retained = self.log.apply_retention(now, upto).await?;
+        if retained.freed > 0 {
+            self.on_deleted();
+        }
+        Ok(retained)
+    }
+}
