@@ -248,7 +248,8 @@ impl MetadataImage {
         }
         for node in before {
             match self.replica_count(*node) {
-                0 | 1 => self.replica_counts.remove(node),
+                0 => panic!("node {node} loses a replica that was never counted"),
+                1 => self.replica_counts.remove(node),
                 count => self.replica_counts.insert(*node, count - 1),
             };
         }

@@ -460,10 +460,13 @@ impl PartitionLog {
 
     /// The journal writer is about to put a record into a frame.
     pub(crate) fn note_written(&self, operation: u64, record: &mut Record) {
-        let written = self
-            .written
-            .fetch_max(operation, Ordering::Relaxed)
-            .max(operation);
+        let before = self.written.fetch_max(operation, Ordering::Relaxed);
+        assert!(
+            operation == 0 || operation > before,
+            "operation {operation} of {} is journaled after operation {before}",
+            self.dir_name
+        );
+        let written = before.max(operation);
         if let Record::State(state) = record {
             state.journaled = written;
         }
@@ -478,6 +481,11 @@ impl PartitionLog {
         sequence: u64,
     ) -> Result<Option<Offset>, FileError> {
         let mut state = self.lock();
+        assert!(
+            operation <= state.assigned,
+            "operation {operation} of {} is durable but was never queued",
+            self.dir_name
+        );
         if operation > state.covered {
             match state.uncovered.back_mut() {
                 Some(last) if last.0 == sequence => last.1 = operation,

@@ -226,6 +226,48 @@ impl Follower {
         if !is_current || !is_awaited {
             return FollowerEffect::None;
         }
+        let committed = self.high_watermark;
+        let effect = self.handle_answer(now, answer, log);
+        self.check_effect(effect, committed, log);
+        effect
+    }
+
+    /// Holds for every response, because a leader's offsets are compared with the log before they are
+    /// used. `committed` is the high watermark before the response.
+    fn check_effect(&self, effect: FollowerEffect, committed: Offset, log: &FollowerLog<'_>) {
+        let cut = match effect {
+            FollowerEffect::TruncateTo(to) | FollowerEffect::ResetTo(to) => Some(to),
+            _ => None,
+        };
+        assert_eq!(
+            self.activity == Activity::Changing,
+            cut.is_some() || matches!(effect, FollowerEffect::Append { .. }),
+            "a follower stops fetching exactly while its log changes"
+        );
+        if let FollowerEffect::TruncateTo(to) = effect {
+            assert!(
+                (log.log_start..log.log_end).contains(&to),
+                "a truncation to {to} is outside {log:?}"
+            );
+        }
+        let removes_committed = log.last_epoch.is_some() && cut.is_some_and(|to| to < committed);
+        assert!(
+            self.unclean_epoch.is_some()
+                || (!removes_committed && self.high_watermark >= committed),
+            "{effect:?} gives up records below {committed} without an unclean election"
+        );
+        assert!(
+            self.high_watermark <= committed.max(log.log_end),
+            "the high watermark has advanced beyond {log:?}"
+        );
+    }
+
+    fn handle_answer(
+        &mut self,
+        now: Instant,
+        answer: &FetchAnswer,
+        log: &FollowerLog<'_>,
+    ) -> FollowerEffect {
         self.activity = Activity::Ready;
         match (answer.error, answer.diverging) {
             (ErrorCode::None, Some(diverging)) => self.part(now, diverging, log),
@@ -279,6 +321,10 @@ impl Follower {
             return None;
         }
         self.high_watermark = self.high_watermark.max(committed);
+        assert!(
+            log_start <= self.high_watermark,
+            "the log start offset would pass records that are not committed"
+        );
         Some(Progress {
             high_watermark: self.high_watermark,
             log_start: log_start.max(log.log_start),

@@ -45,7 +45,41 @@ impl MetadataImage {
         for record in &entry.records {
             self.replay(index, record, &mut delta);
         }
+        self.check_delta(&delta);
         ApplyOutcome::Applied(delta)
+    }
+
+    /// Brokers act on the delta and look its items up in the image. The two agree whatever the records
+    /// say, so no stored entry can fail this check.
+    fn check_delta(&self, delta: &MetadataDelta) {
+        for (id, changed) in &delta.topics {
+            let topic = self.topics.get(id);
+            assert_eq!(
+                topic.is_none(),
+                changed.deleted,
+                "the delta and the image disagree on whether topic {id} exists"
+            );
+            let count = topic.map_or(0, |topic| topic.partitions.len());
+            let exists = |partition: &PartitionId| {
+                usize::try_from(partition.get()).is_ok_and(|at| at < count)
+            };
+            assert!(
+                changed.partitions.last().is_none_or(exists),
+                "the delta has a partition that topic {id} lacks"
+            );
+            assert!(
+                topic.is_none_or(|topic| topic.id == *id && topic.name == changed.name),
+                "topic {id} has another id or name in the image than in the delta"
+            );
+        }
+        for resource in &delta.configs {
+            assert!(
+                self.configs
+                    .get(resource)
+                    .is_none_or(|configs| !configs.is_empty()),
+                "the image keeps an empty configuration of {resource:?}"
+            );
+        }
     }
 
     /// Folds one record in. A controller calls it on its scratch image.

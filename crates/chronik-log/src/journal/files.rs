@@ -157,6 +157,10 @@ impl Files {
     /// Adds the file that the writer switches to; returns the oldest sequence still needed.
     pub(crate) fn push_live(&self, sequence: u64, file: JournalFile) -> u64 {
         let mut inner = self.inner.lock();
+        assert!(
+            inner.live.back().is_none_or(|last| last.0 + 1 == sequence),
+            "journal file {sequence} does not follow the one before"
+        );
         inner.live.push_back((sequence, file));
         inner.live.front().map_or(sequence, |oldest| oldest.0)
     }

@@ -182,7 +182,11 @@ impl<L> Queue<L> {
     pub(crate) fn written(&self, durable: u64, bytes: u64) {
         {
             let mut inner = self.lock();
-            inner.bytes = inner.bytes.saturating_sub(bytes);
+            assert!(
+                bytes <= inner.bytes && durable <= inner.queued,
+                "the journal writer has completed more than was queued"
+            );
+            inner.bytes -= bytes;
         }
         self.durable.send_replace(durable);
         self.space_freed.notify_waiters();

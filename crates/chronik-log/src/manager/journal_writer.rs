@@ -347,11 +347,20 @@ impl Writer {
             let id = entry.log.id();
             match &entry.record {
                 Record::Create { .. } => {
-                    self.logs.insert(id, Arc::clone(&entry.log));
+                    let replaced = self.logs.insert(id, Arc::clone(&entry.log));
+                    assert!(
+                        replaced.is_none(),
+                        "{id:?} is created before its deletion is durable"
+                    );
                     self.catalog_bytes += state_bytes(&entry.log);
                 }
                 Record::Delete { name } => {
-                    self.catalog_bytes -= self.logs.remove(&id).map_or(0, |log| state_bytes(&log));
+                    assert!(
+                        is_known(&self.logs, &entry.log),
+                        "{id:?} is deleted before its creation is durable"
+                    );
+                    self.logs.remove(&id);
+                    self.catalog_bytes -= state_bytes(&entry.log);
                     self.deleting
                         .insert(entry.log.dir_name().to_owned(), (id, name.clone()));
                 }
@@ -423,6 +432,14 @@ impl Writer {
         for (id, log) in &self.logs {
             catalog.push((*id, log.state_record()));
         }
+        assert_eq!(
+            catalog
+                .iter()
+                .map(|(_, r)| r.encoded_bytes_max())
+                .sum::<usize>(),
+            catalog_bytes,
+            "the journal file was chosen for a catalog of another size"
+        );
         let sequence = self.position.file_sequence + 1;
         self.position = Position {
             file: file.clone(),
@@ -453,6 +470,17 @@ impl Writer {
         self.shared.stats.begin_window(started);
         let bytes = frames.bytes;
         let file = &self.position.file;
+        // Recovery would not find a frame that is unaligned or lies beyond the preallocated bytes.
+        assert!(
+            self.position.at.is_multiple_of(FRAME_ALIGN) && self.position.at + bytes <= file.bytes,
+            "{bytes} bytes at {} do not fit a journal file of {}",
+            self.position.at,
+            file.bytes
+        );
+        assert_eq!(
+            self.durable_frames, self.position.frame_sequence,
+            "a group commit begins before the last one is durable"
+        );
         let _writing = self
             .shared
             .env

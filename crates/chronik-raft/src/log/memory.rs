@@ -53,7 +53,13 @@ impl Memory {
     }
 
     pub(crate) fn push(&mut self, entry: Entry, bytes: usize) {
+        assert!(
+            self.continues(&entry),
+            "entry {} leaves a gap in the metadata log",
+            entry.log_id
+        );
         self.entries.push_back((entry, bytes));
+        self.check_invariants();
     }
 
     pub(crate) fn truncate_after(&mut self, last: Option<LogId>) {
@@ -64,6 +70,7 @@ impl Memory {
         {
             self.entries.pop_back();
         }
+        self.check_invariants();
     }
 
     pub(crate) fn purge(&mut self, upto: LogId) {
@@ -75,6 +82,24 @@ impl Memory {
             self.entries.pop_front();
         }
         self.purged = self.purged.max(Some(upto));
+        self.check_invariants();
+    }
+
+    /// Holds for any order of calls: the callers of [`Self::push`] refuse an entry that is out of order.
+    fn check_invariants(&self) {
+        let Some(((first, _), (last, _))) = self.entries.front().zip(self.entries.back()) else {
+            return;
+        };
+        let (first, last) = (first.log_id.index, last.log_id.index);
+        assert_eq!(
+            last.checked_sub(first),
+            Some(self.entries.len() as u64 - 1),
+            "entries {first} to {last} of the metadata log are not consecutive"
+        );
+        assert!(
+            self.purged.is_none_or(|purged| purged.index < first),
+            "entry {first} of the metadata log is kept although it was purged"
+        );
     }
 
     pub(crate) fn range(&self, range: &impl RangeBounds<u64>) -> Vec<Entry> {

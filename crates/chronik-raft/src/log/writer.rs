@@ -143,6 +143,13 @@ impl LogWriter {
                 last,
                 flushed,
             } => {
+                // Recovery skips such an entry, so it would be acknowledged and lost.
+                assert!(
+                    self.state
+                        .purged
+                        .is_none_or(|purged| purged.index < last.index),
+                    "entry {last} is appended to the purged part of the metadata log"
+                );
                 self.progress
                     .bytes
                     .send_modify(|bytes| *bytes += items.len() as u64);
@@ -191,6 +198,11 @@ impl LogWriter {
         bufs.extend([header, body]);
         let tail = self.tail.as_mut().expect("a segment is open after a roll");
         let end = tail.end;
+        assert_eq!(
+            has_rolled,
+            end == 0,
+            "a segment of the metadata log has its header first, and only there"
+        );
         tail.end += bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
         tail.segment.max_index = tail.segment.max_index.max(gathered.max_index);
         let file = tail.file.clone();
@@ -261,12 +273,20 @@ impl LogWriter {
             end: 0,
         };
         if let Some(old) = self.tail.replace(new) {
+            assert!(
+                old.segment.sequence < sequence,
+                "the segments of the metadata log are numbered in order"
+            );
             self.closed.push_back(old.segment);
         }
         Ok(true)
     }
 
     fn finish(&mut self, gathered: Gathered) {
+        assert!(
+            gathered.body.bytes.is_empty() && !self.committed_is_new,
+            "a batch of the metadata log is acknowledged before it is written"
+        );
         for (flushed, last) in gathered.flushed {
             self.progress
                 .persisted
