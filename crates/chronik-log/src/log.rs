@@ -12,6 +12,7 @@
 //!   record of each key stays.
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
+//! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
@@ -26,6 +27,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod snapshots;
 mod time;
 mod transactions;
 mod verifier;
@@ -42,7 +44,7 @@ use chronik_types::{
 };
 
 pub use append::{AppendAsLeader, Appended};
-pub(crate) use checkpoint::sync;
+pub(crate) use checkpoint::{Scope, sync};
 use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
 pub use compact::{Compaction, CompactionProgress, CompactionRun};
@@ -50,11 +52,13 @@ pub use damage::Finding;
 use read::Mark;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
+use recover::RebuiltProducers;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
 pub use retention::{NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;
+use snapshots::Snapshots;
 pub use transactions::StableView;
 use transactions::Transactions;
 pub use verifier::Damage;
@@ -152,6 +156,8 @@ struct State {
     epochs: LeaderEpochs,
     epochs_dirty: bool,
     producers: Producers,
+    /// What they will be after the pending truncation.
+    prepared_producers: Option<Box<RebuiltProducers>>,
     transactions: Transactions,
     /// The greatest operation number given out.
     assigned: u64,
@@ -196,7 +202,8 @@ struct State {
     synced_snapshot: Option<Offset>,
     /// The one of the last roll, for the next checkpoint to sync.
     rolled_snapshot: Option<Written>,
-    /// Bytes appended since indexes and producer snapshot were last written for a checkpoint.
+    snapshots: Snapshots,
+    /// Bytes appended since the indexes were last written for a checkpoint.
     since_index_sync: u64,
     /// Where recent appends begin: log end and node-wide appended bytes, at intervals.
     recent: VecDeque<(Offset, u64)>,
@@ -233,6 +240,8 @@ impl PartitionLog {
                 epochs: LeaderEpochs::default(),
                 epochs_dirty: false,
                 producers: Producers::default(),
+                prepared_producers: None,
+                snapshots: Snapshots::default(),
                 transactions: Transactions::default(),
                 assigned: 0,
                 pending: None,

@@ -40,7 +40,7 @@ use crate::config::{Layout, LogConfig, LogManagerOptions, MaintenanceOptions};
 use crate::error::{FileError, LogError, OpenError};
 use crate::journal::record::LogId;
 use crate::journal::scan::JournalHole;
-use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, Shared, dir_name_of};
+use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, Scope, Shared, dir_name_of};
 use crate::stats::LogStats;
 use callbacks::Callbacks;
 pub use callbacks::{DurableListener, StableOffsets};
@@ -334,7 +334,7 @@ impl LogManager {
 
     /// Syncs everything that is only in the journal, so that its files can be used again.
     pub async fn checkpoint(&self) -> Result<(), LogError> {
-        housekeeper::checkpoint_detached(&self.shared, false).await
+        housekeeper::checkpoint_detached(&self.shared, Scope::Journaled).await
     }
 
     /// Stops: everything is checkpointed, Kafka's checkpoint files are written, the tasks end.
@@ -358,7 +358,7 @@ impl LogManager {
         }
         drop(self.shared.cleaner.exclusive.lock().await);
         self.shared.is_closing.store(true, Ordering::Relaxed);
-        housekeeper::checkpoint_detached(&self.shared, true).await?;
+        housekeeper::checkpoint_detached(&self.shared, Scope::Everything).await?;
         self.tasks.closing.send_replace(true);
         let housekeeper = self.tasks.housekeeper.lock().take();
         if let Some(task) = housekeeper {

@@ -21,7 +21,7 @@ use crate::batch::Header;
 use crate::error::AppendError;
 use crate::transactions::{AbortedTransaction, ControlRecord};
 
-pub(crate) use snapshot::{Snapshot, decode, encode, file_name};
+pub(crate) use snapshot::{Snapshot, decode, encode, encoded_bytes_min, file_name};
 use unstable::{Ended, UnstableTransactions};
 pub use verification::{TransactionalWrite, VerificationGuard};
 
@@ -209,6 +209,8 @@ impl Producers {
             if known.batches.len() == BATCHES_MAX {
                 known.batches.pop_front();
             }
+            // Most producers of a large state have written one batch.
+            known.batches.reserve_exact(1);
             known.batches.push_back(BatchMark {
                 first_sequence,
                 last_sequence: first_sequence.plus(header.last_offset_delta),
@@ -298,14 +300,15 @@ impl Producers {
     /// The last batch of each producer, which compaction keeps. Without a batch that has a sequence,
     /// as in `__consumer_offsets`, that is its last marker.
     pub(crate) fn last_batches(&self) -> LastBatches {
-        let last = |known: &Producer| {
-            let data = known.batches.back().map(|mark| mark.last_offset);
-            data.or(known.last_marker_offset)
-        };
         self.by_id
             .iter()
-            .map(|(id, known)| (*id, (known.epoch, last(known))))
+            .map(|(id, known)| (*id, (known.epoch, known.last_offset())))
             .collect()
+    }
+
+    /// The offset that [`Self::last_batches`] has for one producer.
+    pub(crate) fn last_offset(&self, id: ProducerId) -> Option<Offset> {
+        self.by_id.get(&id)?.last_offset()
     }
 
     pub(crate) fn describe(&self) -> Vec<ActiveProducer> {
@@ -321,6 +324,13 @@ impl Producers {
                 txn_first_offset: known.txn_first_offset,
             })
             .collect()
+    }
+}
+
+impl Producer {
+    fn last_offset(&self) -> Option<Offset> {
+        let data = self.batches.back().map(|mark| mark.last_offset);
+        data.or(self.last_marker_offset)
     }
 }
 

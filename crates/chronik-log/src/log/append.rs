@@ -299,6 +299,7 @@ impl PartitionLog {
         let bytes = batches.len() as u64;
         self.note_recent(state, first.base_offset, bytes);
         state.since_index_sync += bytes;
+        state.snapshots.note_appended(bytes);
         state.log_end = last.next_offset();
         Ok(())
     }
@@ -423,8 +424,8 @@ impl PartitionLog {
             // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
             unless_out_of_space(active.finish(shared))?;
             if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
+                state.note_snapshot(snapshot.2);
                 state.rolled_snapshot = Some(snapshot);
-                state.snapshot_at = Some(state.log_end);
             }
             if state.class == Durability::QuorumMemory {
                 shared.housekeeper.request_checkpoint();

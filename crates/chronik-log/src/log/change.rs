@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use chronik_io::WaitCause;
-use chronik_io::task::spawn_owner;
+use chronik_io::task::{blocking, detached, spawn_owner};
 use chronik_types::{Durability, Offset};
 use tokio::sync::oneshot;
 
-use super::checkpoint::sync;
+use super::checkpoint::{Scope, sync};
 use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
@@ -25,8 +25,13 @@ impl PartitionLog {
     /// new log end when the files are cut. In `quorum-fsync` a crash cannot bring anything back then.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
-        let (end, done) = {
-            let _no_swap = self.rewriting.lock().await;
+        // The gate must open again even if the caller goes away.
+        detached(Arc::clone(self).run_truncation(to)).await
+    }
+
+    async fn run_truncation(self: Arc<Self>, to: Offset) -> Result<Offset, LogError> {
+        let no_swap = self.rewriting.lock().await;
+        let end = {
             let mut state = self.lock();
             state.check_change()?;
             if to >= state.log_end {
@@ -38,13 +43,24 @@ impl PartitionLog {
             let (at, position, end) = self.boundary(&mut state, to)?;
             tracing::debug!(log = self.dir_name, %to, %end, segment = at, position, "truncating");
             state.gate = Gate::Busy;
-            let (sender, done) = oneshot::channel();
+            end
+        };
+        // Not in the journal writer, for which the appends of all logs wait.
+        let log = Arc::clone(&self);
+        let prepared = blocking(move || log.prepare_producers(end)).await;
+        let (sender, done) = oneshot::channel();
+        {
+            let mut state = self.lock();
+            if state.gate != Gate::Busy {
+                return Err(LogError::NotFound);
+            }
             if !self.enqueue(&mut state, Record::Truncate { to: end }, Some(sender)) {
                 return Err(LogError::Closed);
             }
             state.pending = Some(state.assigned);
-            (end, done)
-        };
+            state.prepared_producers = prepared;
+        }
+        drop(no_swap);
         done.await.map_err(|_| LogError::Closed)?;
         Ok(end)
     }
@@ -147,7 +163,7 @@ impl PartitionLog {
             }
         }
         // Most of the work while appends go on, the rest behind the gate.
-        if let Some(work) = self.begin_checkpoint(true)? {
+        if let Some(work) = self.begin_checkpoint(Scope::Everything)? {
             sync(&self.shared, &[work]).await;
         }
         {
@@ -157,7 +173,7 @@ impl PartitionLog {
         }
         let _refusing = self.shared.env.waiting_for(WaitCause::Checkpoint);
         let done = loop {
-            let work = match self.begin_checkpoint(true) {
+            let work = match self.begin_checkpoint(Scope::Everything) {
                 Ok(work) => work,
                 Err(error) => {
                     self.directory_is_free();
@@ -331,6 +347,7 @@ impl PartitionLog {
         state.producers.replace(Producers::default());
         state.forget_aborted();
         state.snapshot_at = None;
+        state.snapshots.note_written(0);
         state.synced_snapshot = None;
         state.recent.clear();
         state.open_again();

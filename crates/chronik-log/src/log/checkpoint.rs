@@ -19,12 +19,24 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
+use super::snapshots::SnapshotPlan;
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
 use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers;
+
+/// What a checkpoint syncs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    /// As `Journaled`, while acknowledgements wait: no large producer snapshot.
+    Commit,
+    /// What the journal holds, and closed segments.
+    Journaled,
+    /// Also the active segment of a `quorum-memory` log, and all indexes.
+    Everything,
+}
 
 /// What one log's checkpoint has to sync and may say afterwards.
 #[derive(Debug)]
@@ -116,19 +128,18 @@ async fn fatal(shared: &Shared, error: FileError) -> ! {
 }
 
 impl PartitionLog {
-    /// Takes what has to be synced; `None` for a log that is gone. With `everything` the active
-    /// segment of a `quorum-memory` log and all indexes are included. The work must be synced:
+    /// Takes what has to be synced; `None` for a log that is gone. The work must be synced:
     /// what it took counts as clean. After an error nothing was taken.
     pub(crate) fn begin_checkpoint(
         self: &Arc<Self>,
-        everything: bool,
+        scope: Scope,
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
         // The state of a log the journal does not know would wait behind its creation.
         if !state.created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
             return Ok(None);
         }
-        self.begin(&mut state, everything).map(Some)
+        self.begin(&mut state, scope).map(Some)
     }
 
     /// For a recovery that cannot journal the operations again: takes what covers them, if there are
@@ -139,7 +150,7 @@ impl PartitionLog {
         let mut state = self.lock();
         let has_operations = state.assigned > 0;
         has_operations
-            .then(|| self.begin(&mut state, false))
+            .then(|| self.begin(&mut state, Scope::Journaled))
             .transpose()
     }
 
@@ -152,16 +163,25 @@ impl PartitionLog {
     fn begin(
         self: &Arc<Self>,
         state: &mut State,
-        everything: bool,
+        scope: Scope,
     ) -> Result<CheckpointWork, FileError> {
         let shared = &*self.shared;
         let disk = &*shared.env.disk;
+        let everything = scope == Scope::Everything;
         let with_active = everything || state.class == Durability::QuorumFsync;
+        let plan = match with_active {
+            true => self.plan_snapshot(state, scope),
+            false => SnapshotPlan::Skip,
+        };
         let with_indexes = with_active
-            && (everything || state.since_index_sync >= shared.options.index_sync_bytes);
+            && (everything
+                || plan == SnapshotPlan::Write
+                || state.since_index_sync >= shared.options.index_sync_bytes);
         let (mut files, mut rename) = (Vec::new(), None);
-        let wants_snapshot =
-            with_indexes && state.snapshot_at != Some(state.log_end) && !state.segments.is_empty();
+        let wants_snapshot = with_indexes
+            && plan != SnapshotPlan::Skip
+            && state.snapshot_at != Some(state.log_end)
+            && !state.segments.is_empty();
         if wants_snapshot {
             files.extend(unless_out_of_space(self.write_snapshot(state))?);
         }
@@ -227,7 +247,7 @@ impl PartitionLog {
         }
         state.is_checkpoint_partial = is_partial;
         if take_snapshot {
-            state.snapshot_at = Some(state.log_end);
+            state.note_snapshot(files[0].2);
         }
         // That of a roll may have been truncated away since.
         let rolled = state.rolled_snapshot.take().map(|(path, ..)| path);
@@ -346,61 +366,6 @@ impl PartitionLog {
         for segment in &mut state.segments {
             segment.close_if_clean(&self.shared);
         }
-    }
-
-    /// Writes the producers' state at the log's end into the page cache.
-    pub(super) fn write_snapshot(
-        &self,
-        state: &mut State,
-    ) -> Result<(PathBuf, Arc<dyn File>, u64), FileError> {
-        let end = state.log_end;
-        let path = self.dir.join(producers::file_name(end));
-        if state.snapshot_at == Some(end)
-            && let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
-        {
-            // It may be synced, and would be no more if it were written again.
-            return Ok((path, file, 0));
-        }
-        let oldest = self.shared.env.clock.wall().as_millis();
-        let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
-        state
-            .producers
-            .expire(oldest.saturating_sub(expiration.unwrap_or(i64::MAX)));
-        let indexes = self.flush_transaction_indexes(state)?;
-        let bytes = producers::encode(&state.producers, &indexes, state.unverified().is_some());
-        let written = self.write_whole(&producers::file_name(end), bytes)?;
-        // The newest that is synced stays: should a crash tear those after it, it is used.
-        // Recovery keeps none beyond the point that it finds in the journal.
-        if state.journaled_point == state.recovery_point
-            && let Some(synced) = state.synced_snapshot.take()
-        {
-            self.remove_snapshots(Offset::ZERO, synced)?;
-        }
-        state.names_dirty = true;
-        Ok(written)
-    }
-
-    /// Removes snapshots taken above `from` (or at it, if it is 0) and below `below`.
-    pub(super) fn remove_snapshots(&self, from: Offset, below: Offset) -> Result<(), FileError> {
-        let disk = &*self.shared.env.disk;
-        let entries = match disk.list(&self.dir) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(FileError::new("list", &self.dir, e)),
-        };
-        for entry in entries {
-            let taken_at = entry
-                .name
-                .strip_suffix(".snapshot")
-                .and_then(|n| n.parse().ok());
-            let Some(taken_at) = taken_at.map(Offset::new) else {
-                continue;
-            };
-            if taken_at < below && (taken_at > from || from == Offset::ZERO) {
-                self.remove_if_there(&entry.name)?;
-            }
-        }
-        Ok(())
     }
 
     /// Writes a small file anew into the page cache.

@@ -291,6 +291,7 @@ impl PartitionLog {
     ) -> Result<CompactionRun, CleanError> {
         let built = self.build(&plan, pace).await?;
         let upto = built.upto;
+        self.remove_snapshots_to_compact(upto)?;
         let mut filter = Filter {
             codecs: built.codecs,
             map: built.map,

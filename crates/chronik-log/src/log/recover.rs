@@ -19,6 +19,8 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 use chronik_variants::BrokenVariant;
 
+pub(super) use producers::RebuiltProducers;
+
 use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};

@@ -15,7 +15,7 @@ use chronik_io::task::blocking;
 use chronik_types::{LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionVersion};
 use chronik_variants::BrokenVariant;
 
-pub(super) use rebuild::Replay;
+pub(super) use rebuild::{IndexFile, MatchedIndexes, Replay};
 
 use super::segment::file_name;
 use super::{AppendAsLeader, Appended, PartitionLog, State};
@@ -58,6 +58,10 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
     /// Readers that began before must not use the indexes.
     pub(super) fn invalidate_views(&mut self) {
         self.version += 1;

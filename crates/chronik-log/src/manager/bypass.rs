@@ -16,7 +16,7 @@ use chronik_io::task::spawn_owner;
 
 use super::housekeeper::checkpoint_logs;
 use crate::journal::record::{LogId, Record};
-use crate::log::{Entry, PartitionLog, Shared};
+use crate::log::{Entry, PartitionLog, Scope, Shared};
 
 /// The parked appends of one log; never empty.
 #[derive(Debug, Default)]
@@ -129,7 +129,7 @@ impl Bypass {
         spawn_owner(&shared.env.exit, "segment commit", async move {
             let waiting = own.env.waiting_for(WaitCause::Checkpoint);
             own.stats.set_bypass_began(Some(own.env.clock.now()));
-            checkpoint_logs(&own, &logs, false).await;
+            checkpoint_logs(&own, &logs, Scope::Commit).await;
             own.stats.set_bypass_began(None);
             drop((waiting, alone));
             is_over.store(true, Ordering::Release);

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Logs;
 use crate::error::{FileError, LogError};
-use crate::log::{PartitionLog, Shared, sync};
+use crate::log::{PartitionLog, Scope, Shared, sync};
 
 /// How long a full disk is given before what it put off is tried again.
 const PUT_OFF: Duration = Duration::from_secs(5);
@@ -81,7 +81,7 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     // Each is asked, because asking takes it back.
     let asked = shared.housekeeper.take_request() | (again && shared.housekeeper.take_put_off());
     if due || shared.journal.files.wants_checkpoint() || asked {
-        checkpoint(shared, false).await?;
+        checkpoint(shared, Scope::Journaled).await?;
     }
     if shared.descriptors.are_scarce() {
         close_files(shared, logs).await?;
@@ -97,9 +97,9 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
     for log in logs {
         log.close_clean_files();
     }
-    for everything in [false, true] {
+    for scope in [Scope::Journaled, Scope::Everything] {
         if shared.descriptors.are_many() {
-            checkpoint(shared, everything).await?;
+            checkpoint(shared, scope).await?;
         }
     }
     Ok(())
@@ -108,22 +108,21 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
 /// [`checkpoint`] on a task of its own: what it took must be synced even if the caller goes away.
 pub(super) async fn checkpoint_detached(
     shared: &Arc<Shared>,
-    everything: bool,
+    scope: Scope,
 ) -> Result<(), LogError> {
     let (sender, done) = tokio::sync::oneshot::channel();
     let own = Arc::clone(shared);
     shared.journal.queue.flush().await;
     spawn_owner(&shared.env.exit, "checkpoint", async move {
-        let _ = sender.send(checkpoint(&own, everything).await);
+        let _ = sender.send(checkpoint(&own, scope).await);
     });
     done.await
         .map_err(|_| LogError::Closed)?
         .map_err(LogError::File)
 }
 
-/// Syncs every dirty log, says so in the journal, and frees the files no operation needs. With
-/// `everything` also what a running node leaves to the kernel.
-async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileError> {
+/// Syncs every dirty log, says so in the journal, and frees the files no operation needs.
+async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError> {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     shared.housekeeper.start_checkpoint_count();
     // What this checkpoint covers shall lie in files of its own, so that recovery need not read
@@ -134,7 +133,7 @@ async fn checkpoint(shared: &Arc<Shared>, everything: bool) -> Result<(), FileEr
     if BrokenVariant::JournalRecycledEarly.is_active() {
         shared.journal.files.recycle(needed_from).await?;
     }
-    checkpoint_logs(shared, &shared.housekeeper.dirty(), everything).await;
+    checkpoint_logs(shared, &shared.housekeeper.dirty(), scope).await;
     for log in shared.housekeeper.dirty() {
         if let Some(oldest) = log.settle() {
             needed_from = needed_from.min(oldest);
@@ -157,18 +156,18 @@ pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     // A second checkpoint of a log in the same part would rename its epoch file twice.
     requested.sort_by_key(|log| log.id());
     requested.dedup_by(|a, b| Arc::ptr_eq(a, b));
-    checkpoint_logs(shared, &requested, true).await;
+    checkpoint_logs(shared, &requested, Scope::Everything).await;
 }
 
 /// Syncs logs and waits until the journal says so. The caller holds `HousekeeperState::checkpointing`.
 pub(super) async fn checkpoint_logs(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
-    everything: bool,
+    scope: Scope,
 ) {
     let mut waits = Vec::new();
     for logs in in_parts(shared, logs) {
-        waits.extend(checkpoint_some(shared, logs, everything).await);
+        waits.extend(checkpoint_some(shared, logs, scope).await);
     }
     for wait in waits {
         // A dropped sender means that the journal has ended, and with it the process.
@@ -180,12 +179,12 @@ pub(super) async fn checkpoint_logs(
 async fn checkpoint_some(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
-    everything: bool,
+    scope: Scope,
 ) -> Vec<oneshot::Receiver<()>> {
     let mut works = Vec::with_capacity(logs.len());
     let mut put_off = None;
     for log in logs {
-        match log.begin_checkpoint(everything) {
+        match log.begin_checkpoint(scope) {
             Ok(Some(work)) => {
                 if work.is_partial {
                     let full = std::io::ErrorKind::StorageFull.into();

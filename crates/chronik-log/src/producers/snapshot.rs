@@ -50,6 +50,11 @@ pub(crate) fn file_name(offset: Offset) -> String {
     format!("{:020}.snapshot", offset.get())
 }
 
+/// A lower bound of the file's size that costs nothing to compute.
+pub(crate) fn encoded_bytes_min(producers: &Producers) -> u64 {
+    (producers.by_id.len() * ENTRY_BYTES) as u64
+}
+
 /// The file's bytes.
 #[expect(
     clippy::cast_possible_truncation,
@@ -61,25 +66,21 @@ pub(crate) fn encode(
     indexes: &BTreeMap<Offset, IndexDigest>,
     is_unverified: bool,
 ) -> Vec<u8> {
-    let entries: Vec<_> = producers
-        .by_id
-        .iter()
-        .flat_map(|(id, known)| {
-            let older = known
-                .batches
-                .iter()
-                .take(known.batches.len().saturating_sub(1));
-            let older = older.map(|mark| (Some(mark), mark.timestamp));
-            let last = (known.batches.back(), known.last_timestamp);
-            older
-                .chain([last])
-                .map(move |(mark, timestamp)| (id, known, mark, timestamp))
-        })
-        .collect();
-    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + entries.len() * ENTRY_BYTES);
+    let entries = producers.by_id.iter().flat_map(|(id, known)| {
+        let older = known
+            .batches
+            .iter()
+            .take(known.batches.len().saturating_sub(1));
+        let older = older.map(|mark| (Some(mark), mark.timestamp));
+        let last = (known.batches.back(), known.last_timestamp);
+        older
+            .chain([last])
+            .map(move |(mark, timestamp)| (id, known, mark, timestamp))
+    });
+    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.by_id.len() * ENTRY_BYTES);
     out.put_i16(VERSION);
-    out.put_u32(0);
-    out.put_i32(entries.len() as i32);
+    // The checksum and the count, which are filled in below.
+    out.put_u64(0);
     for (id, known, mark, timestamp) in entries {
         out.put_i64(id.get());
         out.put_i16(known.epoch.get());
@@ -92,6 +93,8 @@ pub(crate) fn encode(
         out.put_i32(known.coordinator_epoch);
         out.put_i64(known.txn_first_offset.map_or(-1, Offset::get));
     }
+    let count = ((out.len() - ENTRIES_AT - 4) / ENTRY_BYTES) as i32;
+    out[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
     let unreplicated = producers.unstable.unreplicated();
     if is_unverified || !unreplicated.is_empty() || !indexes.is_empty() {
         out.put_i16(TRANSACTIONS_VERSION);
@@ -142,6 +145,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
             batches.pop_front();
         }
         if last_sequence >= 0 && last_offset >= 0 {
+            batches.reserve_exact(1);
             batches.push_back(BatchMark {
                 first_sequence: Sequence::new(minus(last_sequence, offset_delta)),
                 last_sequence: Sequence::new(last_sequence),

@@ -117,15 +117,15 @@ impl TransactionIndex {
         }
     }
 
-    /// Reads the leading entries whose markers ascend within `offsets`, and truncates the file after
-    /// them. The caller must compare the digest with a trusted one.
+    /// Reads the leading entries whose markers ascend within `offsets`. The caller must compare the
+    /// digest with a trusted one, and call [`Self::truncate_file`] before it adds entries.
     pub(crate) fn load(
         disk: &dyn Disk,
         path: PathBuf,
         mut offsets: Range<Offset>,
     ) -> Result<Self, FileError> {
         let mut index = Self::new(path);
-        let Some(file) = open_if_there(disk, &index.path, OpenMode::ReadWrite)? else {
+        let Some(file) = open_if_there(disk, &index.path, OpenMode::Read)? else {
             return Ok(index);
         };
         let len = file.len();
@@ -147,11 +147,19 @@ impl TransactionIndex {
                 break;
             }
         }
-        if index.written_bytes() < len {
-            let truncated = file.set_len(index.written_bytes());
-            truncated.map_err(|e| FileError::new("truncate", &index.path, e))?;
-        }
         Ok(index)
+    }
+
+    /// Removes what the file has after the entries that were loaded.
+    pub(crate) fn truncate_file(&self, disk: &dyn Disk) -> Result<(), FileError> {
+        let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? else {
+            return Ok(());
+        };
+        let failed = |e| FileError::new("truncate", &self.path, e);
+        if file.len().map_err(failed)? > self.written_bytes() {
+            file.set_len(self.written_bytes()).map_err(failed)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn digest(&self) -> IndexDigest {

@@ -338,7 +338,7 @@ async fn a_roll_leaves_the_synced_snapshot_of_its_offset_as_it_is() {
     }
     let files = world.disk.list("/data/t-0".as_ref()).unwrap();
     let snapshots = files.iter().filter(|file| file.name.ends_with(".snapshot"));
-    assert_eq!(snapshots.count(), 2);
+    assert_eq!(snapshots.count(), log.segments().len() - 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,6 +16,7 @@ mod region;
 mod restart;
 mod retention;
 mod roll;
+mod snapshots;
 mod support;
 mod time;
 mod transactions;

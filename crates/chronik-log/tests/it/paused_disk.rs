@@ -1,4 +1,4 @@
-//! A real disk on which readers can be held just before they open an index.
+//! A real disk on which readers can be held just before they open an index, or another kind of file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,11 +13,20 @@ type Hold = (oneshot::Sender<()>, mpsc::Receiver<()>);
 
 #[derive(Debug, Default)]
 pub(crate) struct PausedDisk {
+    /// The extension of the files at which readers are held, unless it is `index`.
+    extension: Option<&'static str>,
     inner: RealDisk,
     holds: Mutex<VecDeque<Hold>>,
 }
 
 impl PausedDisk {
+    pub(crate) fn at(extension: &'static str) -> Self {
+        Self {
+            extension: Some(extension),
+            ..Self::default()
+        }
+    }
+
     /// Holds the next reader, after those that will be held already: what is returned says when it
     /// has come, and lets it go on.
     pub(crate) fn hold_next(&self) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
@@ -30,8 +39,8 @@ impl PausedDisk {
 
 impl Disk for PausedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let is_index = path.extension().is_some_and(|suffix| suffix == "index");
-        if is_index && mode == OpenMode::Read {
+        let extension = self.extension.unwrap_or("index");
+        if path.extension().is_some_and(|found| found == extension) && mode == OpenMode::Read {
             let held = self.holds.lock().unwrap().pop_front();
             if let Some((came, go_on)) = held {
                 came.send(()).unwrap();

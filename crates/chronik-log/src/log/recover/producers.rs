@@ -1,36 +1,99 @@
-//! Rebuilds the producer state and the transaction indexes after a start or a truncation: from the
+//! Rebuilds the producer state and the transaction indexes after a start or for a truncation: from the
 //! newest usable snapshot and the batches after it. Keeps I7 and I8.
+//!
+//! Reading changes nothing and is separate from installing the result. So a truncation reads on a
+//! thread of the pool before it is journaled, and the journal writer only installs.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
+use bytes::Bytes;
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
 
 use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
-use crate::log::transactions::Replay;
+use crate::log::transactions::{IndexFile, MatchedIndexes, Replay};
 use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
 
+/// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
+/// so only an earlier deletion or a rebuild of its transaction indexes can change it.
+const ATTEMPTS: usize = 3;
+
+/// The producer state and the transaction indexes of a log as of one offset.
+#[derive(Debug)]
+pub(in crate::log) struct RebuiltProducers {
+    /// It is valid while [`State::versions`] returns these.
+    versions: Versions,
+    snapshots: BTreeSet<Offset>,
+    /// The offset and size of the snapshot that was used.
+    snapshot: Option<(Offset, u64)>,
+    indexes: MatchedIndexes,
+    /// The batches after that snapshot.
+    tail: Replay,
+    tail_bytes: u64,
+    /// All batches, if the transactions of the snapshot cannot be trusted.
+    whole: Option<Replay>,
+}
+
+type Versions = ((u64, u64), u64);
+
+/// How a rebuild gets at the log's state.
+enum Access<'a> {
+    /// The caller holds the lock.
+    Held(&'a mut State),
+    /// The lock is taken for each short step.
+    Unlocked(&'a PartitionLog),
+}
+
+impl Access<'_> {
+    fn with<T>(&mut self, step: impl FnOnce(&mut State) -> T) -> T {
+        match self {
+            Self::Held(state) => step(state),
+            Self::Unlocked(log) => step(&mut log.lock()),
+        }
+    }
+}
+
+/// A part of one segment that is to be replayed.
+struct Span {
+    /// Those of the segment.
+    offsets: Range<Offset>,
+    bytes: Range<u64>,
+}
+
 impl PartitionLog {
+    /// Reads the state that a truncation to the batch boundary `end` will need. May wait for the disk.
+    /// `None` leaves the reading, and the handling of its errors, to [`Self::rebuild_producers`].
+    pub(in crate::log) fn prepare_producers(&self, end: Offset) -> Option<Box<RebuiltProducers>> {
+        (0..ATTEMPTS).find_map(|_| {
+            let rebuilt = self.read_producers(&mut Access::Unlocked(self), end).ok()?;
+            let versions = self.lock().versions();
+            (rebuilt.versions == versions).then(|| Box::new(rebuilt))
+        })
+    }
+
+    /// Installs the state as of the log end: the prepared one if it is still valid.
     pub(in crate::log) fn rebuild_producers(&self, state: &mut State) -> Result<(), FileError> {
-        let [snapshots, indexes] = self.list_offsets([".snapshot", ".txnindex"])?;
+        let (prepared, end) = (state.prepared_producers.take(), state.log_end);
+        let rebuilt = match prepared.filter(|prepared| prepared.versions == state.versions()) {
+            Some(prepared) => *prepared,
+            None => self.read_producers(&mut Access::Held(state), end)?,
+        };
         // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
         // may be of a roll after that.
-        let passed = snapshots.range(..state.recovery_point.offset).next_back();
-        state.synced_snapshot = passed.copied();
-        let newest = self.newest_snapshot(state, &snapshots)?;
-        state.snapshot_at = newest.as_ref().map(|(taken_at, _)| *taken_at);
-        let (taken_at, snapshot) = newest.unwrap_or_default();
-        let is_intact =
-            self.load_transaction_indexes(state, &indexes, taken_at, snapshot.indexes)?;
-        let from = state.snapshot_at.unwrap_or(state.log_start);
-        let replay = self.replay_from(state, snapshot.producers, from)?;
-        let producers = self.finish_replay(state, replay);
+        let mut passed = rebuilt.snapshots.range(..state.recovery_point.offset);
+        state.synced_snapshot = passed.next_back().copied();
+        state.snapshot_at = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
+        let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
+        state.snapshots.note_written(size);
+        state.snapshots.note_appended(rebuilt.tail_bytes);
+        let is_intact = rebuilt.indexes.is_intact;
+        self.install_transaction_indexes(state, rebuilt.indexes)?;
+        let producers = self.finish_replay(state, rebuilt.tail);
         state.producers.replace(producers);
-        if !is_intact || snapshot.is_unverified {
-            let start = state.log_start;
-            let replay = self.replay_from(state, Producers::default(), start)?;
+        if let Some(replay) = rebuilt.whole {
             self.replace_transactions(state, replay)?;
         }
         if !is_intact {
@@ -39,57 +102,139 @@ impl PartitionLog {
         unless_out_of_space(self.flush_transaction_indexes(state)).map(drop)
     }
 
-    fn replay_from(
+    /// Reads the log as if it ended at `end`.
+    fn read_producers(
         &self,
-        state: &mut State,
-        mut producers: Producers,
-        from: Offset,
-    ) -> Result<Replay, FileError> {
-        let now = self.shared.env.clock.wall().as_millis();
-        producers.all_seen(now);
-        let mut replay = Replay::new(producers, from, now);
-        if from < state.log_end && !state.segments.is_empty() {
-            let (first, position, _) = self.boundary(state, from)?;
-            self.replay_to_end(state, &mut replay, (first, position))?;
-        }
-        Ok(replay)
+        access: &mut Access<'_>,
+        end: Offset,
+    ) -> Result<RebuiltProducers, FileError> {
+        let (versions, start, cleaned) = access.with(|state| {
+            (
+                state.versions(),
+                state.log_start.min(end),
+                state.cleaned.min(end),
+            )
+        });
+        let [snapshots, indexed] = self.list_offsets([".snapshot", ".txnindex"])?;
+        let newest = self.newest_snapshot(access, &snapshots, end, cleaned)?;
+        let used = newest
+            .as_ref()
+            .map(|(taken_at, size, _)| (*taken_at, *size));
+        let (taken_at, _, snapshot) = newest.unwrap_or_default();
+        let files = access.with(|state| state.index_files(&indexed));
+        // Compaction and retention remove indexes together with the aborted records.
+        let floor = cleaned.max(start);
+        let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
+        let from = used.map_or(start, |(taken_at, _)| taken_at);
+        let (tail, tail_bytes) = self.replay(access, snapshot.producers, from..end)?;
+        let whole = match indexes.is_intact && !snapshot.is_unverified {
+            true => None,
+            false => Some(self.replay(access, Producers::default(), start..end)?.0),
+        };
+        Ok(RebuiltProducers {
+            versions,
+            snapshots,
+            snapshot: used,
+            indexes,
+            tail,
+            tail_bytes,
+            whole,
+        })
     }
 
-    /// The newest snapshot that the log's batches continue, and its offset.
+    /// Applies the batches with these offsets. Also returns their bytes.
+    fn replay(
+        &self,
+        access: &mut Access<'_>,
+        mut producers: Producers,
+        offsets: Range<Offset>,
+    ) -> Result<(Replay, u64), FileError> {
+        let now = self.shared.env.clock.wall().as_millis();
+        producers.all_seen(now);
+        let mut replay = Replay::new(producers, offsets.start, now);
+        let mut bytes = 0;
+        for span in access.with(|state| self.spans(state, offsets))? {
+            let opened = access.with(|state| {
+                let at = state.segment_of(span.offsets.start)?;
+                Some(state.segments[at].scan(&self.shared))
+            });
+            // A segment that was deleted meanwhile has changed the versions.
+            let Some(mut scan) = opened.transpose()? else {
+                break;
+            };
+            scan.size = scan.size.min(span.bytes.end);
+            replay.read(&scan, span.bytes.start, &span.offsets)?;
+            bytes += scan.size.saturating_sub(span.bytes.start);
+        }
+        Ok((replay, bytes))
+    }
+
+    fn spans(&self, state: &mut State, offsets: Range<Offset>) -> Result<Vec<Span>, FileError> {
+        if offsets.is_empty() || state.segments.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (first, from, _) = self.boundary(state, offsets.start)?;
+        let (last, upto, _) = match offsets.end < state.log_end {
+            true => self.boundary(state, offsets.end)?,
+            false => (state.segments.len() - 1, u64::MAX, offsets.end),
+        };
+        let span = |at| {
+            let Range { start, end } = state.offsets_of(at);
+            let from = if at == first { from } else { 0 };
+            match at == last {
+                true => Span {
+                    offsets: start..offsets.end,
+                    bytes: from..upto,
+                },
+                false => Span {
+                    offsets: start..end,
+                    bytes: from..u64::MAX,
+                },
+            }
+        };
+        Ok((first..=last).map(span).collect())
+    }
+
+    /// The newest snapshot up to `end` that the log's batches continue, with its offset and size.
     fn newest_snapshot(
         &self,
-        state: &mut State,
+        access: &mut Access<'_>,
         snapshots: &BTreeSet<Offset>,
-    ) -> Result<Option<(Offset, Snapshot)>, FileError> {
-        let first = state.segments.front();
-        let first_base = first.map_or(state.log_end, |segment| segment.base);
-        for taken_at in snapshots.iter().rev().copied() {
-            // One from before the first segment lacks batches that cannot be replayed.
-            if taken_at > state.log_end || taken_at < first_base {
-                continue;
-            }
-            let last = self.batch_at(state, Offset::new(taken_at.get() - 1))?;
+        end: Offset,
+        cleaned: Offset,
+    ) -> Result<Option<(Offset, u64, Snapshot)>, FileError> {
+        let first_base =
+            access.with(|state| state.segments.front().map_or(end, |first| first.base));
+        // One from before the first segment lacks batches that cannot be replayed.
+        let usable = snapshots.range(..=end).rev().copied();
+        for taken_at in usable.take_while(|taken_at| *taken_at >= first_base) {
+            let last =
+                access.with(|state| self.batch_at(state, Offset::new(taken_at.get() - 1)))?;
             let last = last.filter(|last| last.next_offset() == taken_at && !last.is_control());
             // An older snapshot under this name knows an earlier batch as its producer's last.
             let is_current = |read: &Snapshot| {
                 let id = last.and_then(|last| last.producer).map(|batch| batch.id);
-                let known = id.and_then(|id| read.producers.last_batches().get(&id)?.1);
+                let known = id.and_then(|id| read.producers.last_offset(id));
                 known.is_none_or(|known| known.next() == taken_at)
             };
-            let Some(read) = self.read_snapshot(taken_at)?.filter(is_current) else {
+            // A checkpoint may have removed it since the directory was listed.
+            let Some(bytes) = self.read_snapshot(taken_at)? else {
+                continue;
+            };
+            let Some(read) = producers::decode(&bytes).ok().filter(is_current) else {
                 tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot");
                 continue;
             };
             // Compaction may have removed the markers of its open transactions.
-            if taken_at >= state.cleaned || read.producers.first_open_transaction().is_none() {
-                return Ok(Some((taken_at, read)));
+            if taken_at >= cleaned || read.producers.first_open_transaction().is_none() {
+                return Ok(Some((taken_at, bytes.len() as u64, read)));
             }
         }
         Ok(None)
     }
 
     /// For each suffix, the offsets in the names of the files that have it.
-    fn list_offsets<const N: usize>(
+    pub(in crate::log) fn list_offsets<const N: usize>(
         &self,
         suffixes: [&str; N],
     ) -> Result<[BTreeSet<Offset>; N], FileError> {
@@ -105,14 +250,31 @@ impl PartitionLog {
         }))
     }
 
-    fn read_snapshot(&self, taken_at: Offset) -> Result<Option<Snapshot>, FileError> {
+    fn read_snapshot(&self, taken_at: Offset) -> Result<Option<Bytes>, FileError> {
         let path = self.dir.join(producers::file_name(taken_at));
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let failed = |e| FileError::new("read", &path, e);
         let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
-        let bytes = read_up_to(&*file, 0, len).map_err(failed)?;
-        Ok(producers::decode(&bytes).ok())
+        read_up_to(&*file, 0, len).map(Some).map_err(failed)
+    }
+}
+
+impl State {
+    /// Change when batches or entries of transaction indexes are removed or replaced.
+    fn versions(&self) -> Versions {
+        (self.generations(), self.transactions.version())
+    }
+
+    /// The transaction indexes of the segments with these base offsets.
+    fn index_files(&self, bases: &BTreeSet<Offset>) -> Vec<IndexFile> {
+        let segments = self.segments.iter().enumerate();
+        let indexed = segments.filter(|(_, segment)| bases.contains(&segment.base));
+        let files = indexed.map(|(at, segment)| IndexFile {
+            offsets: self.offsets_of(at),
+            in_memory: segment.aborted.as_ref().map(|index| index.digest()),
+        });
+        files.collect()
     }
 }

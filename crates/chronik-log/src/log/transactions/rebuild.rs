@@ -54,7 +54,7 @@ impl Replay {
     }
 
     /// Reads a segment with these offsets from `position` on.
-    fn read(
+    pub(in crate::log) fn read(
         &mut self,
         scan: &SegmentScan,
         position: u64,
@@ -99,6 +99,24 @@ impl Replay {
     }
 }
 
+/// A transaction index whose file exists.
+#[derive(Debug)]
+pub(in crate::log) struct IndexFile {
+    /// Those of its segment.
+    pub(in crate::log) offsets: Range<Offset>,
+    pub(in crate::log) in_memory: Option<IndexDigest>,
+}
+
+/// The transaction indexes as of a producer snapshot, by the base offsets of their segments.
+#[derive(Debug)]
+pub(in crate::log) struct MatchedIndexes {
+    /// `None` stands for the index in memory.
+    kept: BTreeMap<Offset, Option<Box<TransactionIndex>>>,
+    unused: Vec<Offset>,
+    /// Whether every index that the snapshot needs is among those kept.
+    pub(in crate::log) is_intact: bool,
+}
+
 /// Restores what [`PartitionLog::begin_transaction_repair`] changed.
 #[derive(Debug)]
 pub(in crate::log) struct RepairUndo {
@@ -108,7 +126,7 @@ pub(in crate::log) struct RepairUndo {
 
 impl PartitionLog {
     /// Replays the batches from a position in the segment `first` to the end of the log.
-    pub(in crate::log) fn replay_to_end(
+    fn replay_to_end(
         &self,
         state: &mut State,
         replay: &mut Replay,
@@ -122,43 +140,80 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Loads the index files that exist, up to the offset of a snapshot. Returns whether they have
-    /// the snapshot's digests.
-    pub(in crate::log) fn load_transaction_indexes(
+    /// Finds the indexes that have a snapshot's digests. Changes nothing, and reads only the files whose
+    /// entries in memory are not those of the snapshot. Aborted records below `floor` are gone.
+    pub(in crate::log) fn match_transaction_indexes(
         &self,
-        state: &mut State,
-        files: &BTreeSet<Offset>,
+        files: Vec<IndexFile>,
         taken_at: Offset,
         mut expected: BTreeMap<Offset, IndexDigest>,
-    ) -> Result<bool, FileError> {
-        state.forget_aborted();
-        // Compaction and retention remove indexes together with the aborted records.
-        let floor = state.cleaned.max(state.log_start);
+        floor: Offset,
+    ) -> Result<MatchedIndexes, FileError> {
         let is_obsolete = |digest: &IndexDigest| digest.entries == 0 || digest.last_offset < floor;
-        let mut is_intact = true;
-        for at in 0..state.segments.len() {
-            let Range { start: base, end } = state.offsets_of(at);
-            if !files.contains(&base) {
-                continue;
-            }
-            let name = file_name(base, ".txnindex");
-            let (disk, path) = (&*self.shared.env.disk, self.dir.join(&name));
-            let index = match TransactionIndex::load(disk, path, base..end.min(taken_at)) {
-                Err(error) if error.is_of_device() => None,
-                loaded => Some(Box::new(loaded?)),
-            };
-            let found = index.as_ref().map(|index| index.digest());
-            let found = found.unwrap_or_default();
-            if found.entries > 0 && expected.get(&base) == Some(&found) {
-                expected.remove(&base);
-                state.segments[at].aborted = index;
-                state.transactions.aborted_end = found.last_offset.next();
+        let mut matched = MatchedIndexes {
+            kept: BTreeMap::new(),
+            unused: Vec::new(),
+            is_intact: true,
+        };
+        for IndexFile { offsets, in_memory } in files {
+            let base = offsets.start;
+            let wanted = expected
+                .get(&base)
+                .copied()
+                .filter(|digest| digest.entries > 0);
+            let (found, loaded) = if wanted.is_some() && in_memory == wanted {
+                (wanted, None)
             } else {
-                is_intact &= is_obsolete(&found);
-                self.remove_if_there(&name)?;
+                let path = self.dir.join(file_name(base, ".txnindex"));
+                let offsets = base..offsets.end.min(taken_at);
+                match TransactionIndex::load(&*self.shared.env.disk, path, offsets) {
+                    Err(error) if error.is_of_device() => (None, None),
+                    Err(error) => return Err(error),
+                    Ok(index) => (Some(index.digest()), Some(Box::new(index))),
+                }
+            };
+            if wanted.is_some() && found == wanted {
+                expected.remove(&base);
+                matched.kept.insert(base, loaded);
+            } else {
+                matched.is_intact &= found.as_ref().is_none_or(is_obsolete);
+                matched.unused.push(base);
             }
         }
-        Ok(is_intact && expected.values().all(is_obsolete))
+        matched.is_intact &= expected.values().all(is_obsolete);
+        Ok(matched)
+    }
+
+    /// Leaves the log with the matched indexes only, in memory and on disk.
+    pub(in crate::log) fn install_transaction_indexes(
+        &self,
+        state: &mut State,
+        mut matched: MatchedIndexes,
+    ) -> Result<(), FileError> {
+        let mut aborted_end = Offset::ZERO;
+        for segment in &mut state.segments {
+            match matched.kept.remove(&segment.base) {
+                Some(Some(loaded)) => {
+                    loaded.truncate_file(&*self.shared.env.disk)?;
+                    segment.aborted = Some(loaded);
+                }
+                Some(None) => {}
+                // A checkpoint may have written its file since the directory was listed.
+                None => matched
+                    .unused
+                    .extend(segment.aborted.take().map(|_| segment.base)),
+            }
+            if let Some(index) = &segment.aborted {
+                aborted_end = index.digest().last_offset.next();
+            }
+        }
+        for base in matched.unused {
+            self.remove_if_there(&file_name(base, ".txnindex"))?;
+        }
+        state.transactions.aborted_end = aborted_end;
+        state.transactions.unverified = None;
+        state.transactions.invalidate_views();
+        Ok(())
     }
 
     /// Adds the aborted transactions of a replay to the indexes, and returns its producers.
@@ -191,6 +246,7 @@ impl PartitionLog {
         state.producers.adopt_transactions(replayed);
         // The next checkpoint writes a snapshot with the new digests.
         state.snapshot_at = None;
+        state.snapshots.note_outdated(state.log_end);
         state.since_index_sync = self.shared.options.index_sync_bytes;
         state.names_dirty = true;
         unless_out_of_space(self.flush_transaction_indexes(state)).map(drop)
@@ -332,7 +388,7 @@ enum Attempt {
 
 impl State {
     /// The offsets that a segment may hold.
-    fn offsets_of(&self, at: usize) -> Range<Offset> {
+    pub(in crate::log) fn offsets_of(&self, at: usize) -> Range<Offset> {
         let next = self.segments.get(at + 1);
         self.segments[at].base..next.map_or(self.log_end, |next| next.base)
     }

@@ -1,5 +1,6 @@
 //! Random transactions, truncations, deletions, compactions and power cuts. After each, the last
-//! stable offset and `read_committed` reads must agree with the batches that the log holds (I8).
+//! stable offset and `read_committed` reads must agree with the batches that the log holds (I8), and
+//! so must the producers' sequences (I7).
 
 use std::collections::BTreeMap;
 
@@ -35,6 +36,8 @@ fn op() -> impl Strategy<Value = Op> {
         1 => id.prop_map(Op::AbortMany),
         8 => key.prop_map(Op::Plain),
         4 => (1..9_i64).prop_map(Op::Truncate),
+        // Back into earlier segments and their snapshots.
+        2 => (9..60_i64).prop_map(Op::Truncate),
         2 => (0..8_i64).prop_map(Op::DeleteTenths),
         1 => Just(Op::Reset),
         5 => Just(Op::Compact),
@@ -130,6 +133,22 @@ fn latest_values(node: &Node) -> BTreeMap<String, i64> {
     by_key.collect()
 }
 
+/// Each producer with data in the log goes on after its last batch there.
+fn check_sequences(node: &Node) {
+    let stored = stored_batches(&node.log);
+    let headers = stored.iter().map(|(header, _)| header);
+    let data = headers.filter(|header| header.is_transactional() && !header.is_control());
+    let expected: BTreeMap<_, _> = data
+        .map(|header| (header.producer_id, header.base_sequence))
+        .collect();
+    let known = node.log.producers();
+    for (id, sequence) in expected {
+        let known = known.iter().find(|known| known.id.get() == id);
+        let last = known.and_then(|known| known.last_sequence);
+        assert_eq!(last.map(|last| last.get()), Some(sequence), "producer {id}");
+    }
+}
+
 async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
     let config = LogConfig {
         cleanup_compact: seed & 1 == 0,
@@ -147,7 +166,9 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
             cleaner_bytes_per_second: None,
             ..MaintenanceOptions::default()
         },
+        // The snapshot of a few producers counts as large then.
         index_sync_bytes: 600,
+        bypass_bytes: (seed & 32 == 0).then_some(1),
         ..by_hand()
     };
     let (mut world, rng) = (SimWorld::new(), Rng::seeded(seed));
@@ -155,6 +176,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
     for (ops, cut_at) in rounds.into_iter().chain([(Vec::new(), 1)]) {
         let node = Node::open(world, durability, config.clone(), options.clone()).await;
         node.check();
+        check_sequences(&node);
         assert!(sync_removals(&node).await);
         let disk = node.world.disk.clone();
         disk.crash_after_ops(cut_at);
@@ -169,6 +191,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
             assert!(is_done, "{op:?}");
             if matches!(op, Op::Truncate(_) | Op::DeleteTenths(_) | Op::Compact) {
                 node.check();
+                check_sequences(&node);
             }
         }
         world = node.world;
