@@ -13,6 +13,7 @@
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
+//! - `expiry`: producers that have stopped writing.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
@@ -20,6 +21,7 @@ mod change;
 mod checkpoint;
 mod compact;
 mod damage;
+mod expiry;
 mod index_builder;
 mod read;
 mod recover;
@@ -147,6 +149,8 @@ struct State {
     created: bool,
     class: Durability,
     config: LogConfig,
+    /// When it got its first settings, in wall-clock ms; `None` from its recovery until then.
+    configured_at: Option<i64>,
     segments: VecDeque<Segment>,
     log_start: Offset,
     /// The start as the journal has it: never ahead of the operations in front of it.
@@ -232,6 +236,7 @@ impl PartitionLog {
                 created: false,
                 class,
                 config,
+                configured_at: Some(shared.env.clock.wall().as_millis()),
                 segments: VecDeque::new(),
                 log_start: Offset::ZERO,
                 journaled_start: Offset::ZERO,
@@ -378,7 +383,12 @@ impl PartitionLog {
     /// Changes the settings, from the next append on.
     pub fn set_config(self: &Arc<Self>, config: LogConfig) {
         let compact = config.cleanup_compact;
-        self.lock().config = config;
+        let now = self.shared.env.clock.wall().as_millis();
+        {
+            let mut state = self.lock();
+            state.config = config;
+            state.configured_at.get_or_insert(now);
+        }
         if compact {
             self.shared.cleaner.add_candidate(self.id(), self);
         }

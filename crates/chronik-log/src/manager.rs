@@ -303,6 +303,18 @@ impl LogManager {
         self.shared.upkeep()
     }
 
+    /// Expires the idle producers of all logs. The caller does so at intervals.
+    pub async fn expire_producers(&self) {
+        let mut needs_checkpoint = false;
+        for log in self.all() {
+            needs_checkpoint |= log.expire_producers();
+            tokio::task::coop::consume_budget().await;
+        }
+        if needs_checkpoint {
+            self.shared.housekeeper.request_checkpoint();
+        }
+    }
+
     /// Compacts a partition's log now, however dirty it is; what it did, or `None` if nothing may
     /// be compacted. It runs to its end even if the caller goes away.
     pub async fn clean(

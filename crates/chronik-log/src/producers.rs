@@ -97,6 +97,8 @@ pub(crate) struct Producers {
     markers: u64,
     /// The number of the last marker whose producer's state is gone.
     last_forgotten_marker: u64,
+    /// No producer was last seen before this time, so that most checks for expiry read none.
+    seen_min: i64,
 }
 
 impl Producers {
@@ -185,6 +187,7 @@ impl Producers {
         }
         known.last_timestamp = header.max_timestamp;
         known.seen = now;
+        self.seen_min = self.seen_min.min(now);
         if header.is_control() {
             self.markers += 1;
             (known.last_marker, known.guards_from) = (self.markers, self.markers);
@@ -226,22 +229,33 @@ impl Producers {
         None
     }
 
-    /// A stop says nothing about producers: none is silent before `now`.
-    pub(crate) fn all_seen(&mut self, now: i64) {
+    /// Corrects the times of a snapshot that lie in the future.
+    pub(crate) fn limit_seen(&mut self, now: i64) {
         for known in self.by_id.values_mut() {
-            known.seen = now;
+            known.seen = known.seen.min(now);
         }
+        self.seen_min = self.seen_min.min(now);
     }
 
     /// Forgets producers that have been silent since `oldest` and have no open transaction.
     pub(crate) fn expire(&mut self, oldest: i64) {
+        if oldest <= self.seen_min {
+            return;
+        }
+        self.seen_min = i64::MAX;
         self.by_id.retain(|_, known| {
             let stays = known.txn_first_offset.is_some() || known.seen >= oldest;
-            if !stays {
+            if stays {
+                self.seen_min = self.seen_min.min(known.seen);
+            } else {
                 self.last_forgotten_marker = self.last_forgotten_marker.max(known.last_marker);
             }
             stays
         });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
     }
 
     /// Takes the state of another history of the log, which invalidates every verification guard.
@@ -274,6 +288,7 @@ impl Producers {
             }
         }
         self.unstable = replayed.unstable;
+        self.seen_min = self.seen_min.min(replayed.seen_min);
     }
 
     /// The first offset of the oldest open transaction.
@@ -340,7 +355,7 @@ mod tests {
     use crate::batch::BatchProducer;
     use chronik_types::LeaderEpoch;
 
-    fn header(epoch: i16, sequence: i32, count: i32, base: i64) -> Header {
+    pub(super) fn header(epoch: i16, sequence: i32, count: i32, base: i64) -> Header {
         Header {
             base_offset: Offset::new(base),
             size: 100,

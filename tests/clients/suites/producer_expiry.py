@@ -24,7 +24,7 @@ def idle_past_expiry(context: Context) -> None:
         return bool(admin.describe_producers([partition])[partition].active_producers)
 
     def is_forgotten() -> bool:
-        # Chronik expires producers when it rolls a segment.
+        # Chronik applies a shorter expiration at its next periodic check, or sooner if a segment rolls.
         confluent.produce(context, topic, [Record(b"other", b"", [], None)])
         return not is_known()
 

@@ -299,7 +299,7 @@ impl PartitionLog {
         let bytes = batches.len() as u64;
         self.note_recent(state, first.base_offset, bytes);
         state.since_index_sync += bytes;
-        state.snapshots.note_appended(bytes);
+        state.snapshots.note_appended(bytes, now.as_millis());
         state.log_end = last.next_offset();
         Ok(())
     }

@@ -236,6 +236,7 @@ impl PartitionLog {
         let class = found.state.class;
         let log = Self::new(shared, key, class, LogConfig::default());
         let mut state = log.lock();
+        state.configured_at = None;
         let now = log.shared.env.clock.wall();
         let advanced = log.advance_past_compaction(found, now)?;
         let found = advanced.as_ref().unwrap_or(found);

@@ -28,6 +28,8 @@ pub(super) struct Snapshots {
     /// The size of that snapshot.
     size: u64,
     appended_bytes: u64,
+    /// When the first of those bytes was appended, in wall-clock ms.
+    first_append: Option<i64>,
     /// The next checkpoint writes one whatever its size.
     is_required: bool,
     /// Those below may have wrong transactions, and do not stay with their segments.
@@ -35,8 +37,18 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn note_appended(&mut self, bytes: u64) {
+    pub(super) fn note_appended(&mut self, bytes: u64, now: i64) {
         self.appended_bytes += bytes;
+        if bytes > 0 {
+            self.first_append.get_or_insert(now);
+        }
+    }
+
+    /// Requires a snapshot if it lacks an append from before `time`. Returns whether it does.
+    pub(super) fn require_if_older(&mut self, time: i64) -> bool {
+        let is_old = self.first_append.is_some_and(|first| first < time);
+        self.is_required |= is_old;
+        is_old
     }
 
     /// The newest snapshot has this size, and nothing follows it.
@@ -93,11 +105,7 @@ impl PartitionLog {
             // It may be synced, and would be no more if it were written again.
             return Ok((path, file, 0));
         }
-        let oldest = self.shared.env.clock.wall().as_millis();
-        let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
-        state
-            .producers
-            .expire(oldest.saturating_sub(expiration.unwrap_or(i64::MAX)));
+        self.drop_expired_producers(state);
         let indexes = self.flush_transaction_indexes(state)?;
         let bytes = producers::encode(&state.producers, &indexes, state.unverified().is_some());
         let written = self.write_whole(&producers::file_name(end), bytes)?;

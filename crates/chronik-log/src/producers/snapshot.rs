@@ -9,6 +9,10 @@
 //! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the
 //! last; a reader that expects that keeps a producer's last entry, and so reads this file correctly.
 //!
+//! A producer expires by when this node last saw it write. If its last timestamp is more than
+//! [`SEEN_TOLERANCE_MS`] away from that time, a further entry comes first, with the time as its timestamp
+//! and -1 in every field but the id. Readers that do not expect it replace it with the next entry.
+//!
 //! A log with aborted or unreplicated transactions adds this, which the checksum covers:
 //!
 //! ```text
@@ -29,6 +33,8 @@ use crate::transactions::IndexDigest;
 const VERSION: i16 = 1;
 const ENTRIES_AT: usize = 6;
 const ENTRY_BYTES: usize = 46;
+const SEEN_TOLERANCE_MS: i64 = 5000;
+const NO_EPOCH: i16 = -1;
 const TRANSACTIONS_VERSION: i16 = 1;
 
 /// What a snapshot file holds.
@@ -66,32 +72,12 @@ pub(crate) fn encode(
     indexes: &BTreeMap<Offset, IndexDigest>,
     is_unverified: bool,
 ) -> Vec<u8> {
-    let entries = producers.by_id.iter().flat_map(|(id, known)| {
-        let older = known
-            .batches
-            .iter()
-            .take(known.batches.len().saturating_sub(1));
-        let older = older.map(|mark| (Some(mark), mark.timestamp));
-        let last = (known.batches.back(), known.last_timestamp);
-        older
-            .chain([last])
-            .map(move |(mark, timestamp)| (id, known, mark, timestamp))
-    });
     let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.by_id.len() * ENTRY_BYTES);
     out.put_i16(VERSION);
     // The checksum and the count, which are filled in below.
     out.put_u64(0);
-    for (id, known, mark, timestamp) in entries {
-        out.put_i64(id.get());
-        out.put_i16(known.epoch.get());
-        out.put_i32(mark.map_or(-1, |mark| mark.last_sequence.get()));
-        out.put_i64(mark.map_or(-1, |mark| mark.last_offset.get()));
-        out.put_i32(mark.map_or(0, |mark| {
-            (mark.last_offset.get() - mark.base_offset.get()) as i32
-        }));
-        out.put_i64(timestamp);
-        out.put_i32(known.coordinator_epoch);
-        out.put_i64(known.txn_first_offset.map_or(-1, Offset::get));
+    for (id, known) in &producers.by_id {
+        encode_producer(&mut out, *id, known);
     }
     let count = ((out.len() - ENTRIES_AT - 4) / ENTRY_BYTES) as i32;
     out[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
@@ -117,6 +103,39 @@ pub(crate) fn encode(
     out
 }
 
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "a batch spans less than 2^31 offsets"
+)]
+fn encode_producer(out: &mut Vec<u8>, id: ProducerId, known: &Producer) {
+    if known.seen.abs_diff(known.last_timestamp) > SEEN_TOLERANCE_MS.unsigned_abs() {
+        out.put_i64(id.get());
+        out.put_i16(NO_EPOCH);
+        // Last sequence, last offset and offset delta.
+        out.put_bytes(0xff, 16);
+        out.put_i64(known.seen);
+        // Coordinator epoch and first offset of the open transaction.
+        out.put_bytes(0xff, 12);
+    }
+    let older = known
+        .batches
+        .iter()
+        .take(known.batches.len().saturating_sub(1));
+    let older = older.map(|mark| (Some(mark), mark.timestamp));
+    for (mark, timestamp) in older.chain([(known.batches.back(), known.last_timestamp)]) {
+        out.put_i64(id.get());
+        out.put_i16(known.epoch.get());
+        out.put_i32(mark.map_or(-1, |mark| mark.last_sequence.get()));
+        out.put_i64(mark.map_or(-1, |mark| mark.last_offset.get()));
+        out.put_i32(mark.map_or(0, |mark| {
+            (mark.last_offset.get() - mark.base_offset.get()) as i32
+        }));
+        out.put_i64(timestamp);
+        out.put_i32(known.coordinator_epoch);
+        out.put_i64(known.txn_first_offset.map_or(-1, Offset::get));
+    }
+}
+
 /// Reads a file's bytes.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     let mut input = bytes;
@@ -126,7 +145,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     if input.get_u32() != checksum(&bytes[ENTRIES_AT..]) {
         return Err(InvalidSnapshot);
     }
-    let mut producers = Producers::default();
+    let (mut producers, mut seen_entry) = (Producers::default(), None);
     for _ in 0..read_count(&mut input, ENTRY_BYTES)? {
         let id = ProducerId::new(input.get_i64());
         let epoch = ProducerEpoch::new(input.get_i16());
@@ -136,6 +155,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         let last_timestamp = input.get_i64();
         let coordinator_epoch = input.get_i32();
         let txn_first_offset = input.get_i64();
+        if (epoch.get(), last_offset, offset_delta) == (NO_EPOCH, -1, -1) {
+            seen_entry = Some((id, last_timestamp));
+            continue;
+        }
+        let seen = match seen_entry {
+            Some((of, seen)) if of == id => seen,
+            // Never earlier than it was, and the same after the next snapshot.
+            _ => last_timestamp.saturating_add(SEEN_TOLERANCE_MS),
+        };
         let older = producers
             .by_id
             .remove(&id)
@@ -160,7 +188,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
                 epoch,
                 batches,
                 last_timestamp,
-                seen: last_timestamp,
+                seen,
                 coordinator_epoch,
                 txn_first_offset: (txn_first_offset >= 0).then(|| Offset::new(txn_first_offset)),
                 last_marker: 0,
@@ -231,6 +259,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
+    use crate::producers::tests::header;
 
     #[test]
     fn a_snapshot_reads_back_and_a_changed_byte_is_noticed() {
@@ -247,7 +276,7 @@ mod tests {
                     timestamp: 44,
                 }]),
                 last_timestamp: 44,
-                seen: 44,
+                seen: 44 + SEEN_TOLERANCE_MS,
                 coordinator_epoch: 3,
                 txn_first_offset: Some(Offset::new(10)),
                 last_marker: 0,
@@ -282,5 +311,19 @@ mod tests {
             damaged[at] ^= 0x10;
             assert_eq!(decode(&damaged), Err(InvalidSnapshot), "byte {at}");
         }
+    }
+
+    #[test]
+    fn the_time_of_the_last_write_is_an_entry_before_those_of_the_batches() {
+        let mut producers = Producers::default();
+        producers.note(&header(2, 0, 1, 0), None, 1_000_000);
+        let bytes = encode(&producers, &BTreeMap::new(), false);
+        let mut expected = 9_i64.to_be_bytes().to_vec();
+        expected.extend([0xff; 18]);
+        expected.extend(1_000_000_i64.to_be_bytes());
+        expected.extend([0xff; 12]);
+        assert_eq!(bytes[ENTRIES_AT..][..4], 2_i32.to_be_bytes());
+        assert_eq!(bytes[ENTRIES_AT + 4..][..ENTRY_BYTES], expected);
+        assert_eq!(decode(&bytes).unwrap().producers.by_id, producers.by_id);
     }
 }

@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod derived;
 mod derived_table;
+mod expiry;
 mod faults;
 mod full_disk;
 mod inspect;

@@ -78,4 +78,8 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });
+    let node = Arc::clone(broker);
+    tasks.spawn("producer expiry", async move {
+        retention::expire_producers(&node).await
+    });
 }

@@ -1,4 +1,5 @@
 //! Retention: every partition is looked at now and then, and what is too old or too much goes.
+//! Producer ids expire the same way.
 //!
 //! Absent: what exactly may go, which is the log's (`chronik-log`).
 
@@ -12,6 +13,21 @@ const FIRST_MAX: Duration = Duration::from_secs(30);
 
 /// The pause after a pass that a lack of disk space caused.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The shortest pause between two checks for expired producers.
+const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Expires idle producers as often as retention runs, or four times per `producer.id.expiration.ms`.
+pub(crate) async fn expire_producers(node: &Broker) {
+    let (logs, interval) = (node.replicas.logs(), node.config.retention_check_interval);
+    let mut pause_max = interval.min(FIRST_MAX);
+    loop {
+        let expiration = Duration::from_millis(logs.upkeep().producer_expiration_ms);
+        tokio::time::sleep((expiration / 4).min(pause_max).max(EXPIRY_PAUSE_MIN)).await;
+        logs.expire_producers().await;
+        pause_max = interval;
+    }
+}
 
 /// Deletes what the topics' retention does not keep: now and then, and when disk space is lacking.
 pub(crate) async fn run(node: &Broker) {

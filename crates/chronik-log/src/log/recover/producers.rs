@@ -88,7 +88,9 @@ impl PartitionLog {
         state.snapshot_at = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_written(size);
-        state.snapshots.note_appended(rebuilt.tail_bytes);
+        state
+            .snapshots
+            .note_appended(rebuilt.tail_bytes, rebuilt.tail.now);
         let is_intact = rebuilt.indexes.is_intact;
         self.install_transaction_indexes(state, rebuilt.indexes)?;
         let producers = self.finish_replay(state, rebuilt.tail);
@@ -150,13 +152,16 @@ impl PartitionLog {
         offsets: Range<Offset>,
     ) -> Result<(Replay, u64), FileError> {
         let now = self.shared.env.clock.wall().as_millis();
-        producers.all_seen(now);
+        producers.limit_seen(now);
         let mut replay = Replay::new(producers, offsets.start, now);
         let mut bytes = 0;
         for span in access.with(|state| self.spans(state, offsets))? {
             let opened = access.with(|state| {
                 let at = state.segment_of(span.offsets.start)?;
-                Some(state.segments[at].scan(&self.shared))
+                let segment = &mut state.segments[at];
+                // A file's time of modification is rounded down to seconds.
+                replay.now = segment.written_at.saturating_add(1000).min(now);
+                Some(segment.scan(&self.shared))
             });
             // A segment that was deleted meanwhile has changed the versions.
             let Some(mut scan) = opened.transpose()? else {

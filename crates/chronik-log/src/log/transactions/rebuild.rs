@@ -30,8 +30,8 @@ pub(in crate::log) struct Replay {
     from: Offset,
     /// The end of the last batch that was applied.
     next: Offset,
-    /// Wall clock, in ms.
-    now: i64,
+    /// The latest time at which the batches can have been written, in wall-clock ms.
+    pub(in crate::log) now: i64,
     aborted: Vec<AbortedTransaction>,
     has_transactions: bool,
     /// See `Transactions::unverified`.

@@ -1,0 +1,53 @@
+//! Expires the producers that have not written for `producer.id.expiration.ms`.
+//!
+//! The time of a producer's last write survives a restart in the snapshot, and the time during which
+//! the node was down counts. Keeps I7: a producer gets time to retry after a start, whatever the
+//! snapshot says, and nothing expires before the server has applied its settings.
+
+use std::sync::Arc;
+
+use chronik_types::Durability;
+
+use super::{Gate, PartitionLog, State};
+
+/// The fraction of the expiration by which a restart may delay an expiry, for each of two reasons: the
+/// grace after the start, and appends that no snapshot has yet.
+const DELAY_FRACTION: i64 = 8;
+/// The default of `delivery.timeout.ms`, after which a producer stops retrying.
+const GRACE_MS_MAX: i64 = 120_000;
+
+impl PartitionLog {
+    /// Expires producers, and returns whether a checkpoint is needed to store the times of the others.
+    pub(crate) fn expire_producers(self: &Arc<Self>) -> bool {
+        let mut state = self.lock();
+        if state.gate != Gate::Open {
+            return false;
+        }
+        self.drop_expired_producers(&mut state);
+        // Recovery writes journaled appends again, which makes them look new.
+        let is_redone = state.class == Durability::QuorumFsync && !state.producers.is_empty();
+        let (now, expiration) = self.now_and_expiration();
+        let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
+        let needs_checkpoint = is_redone && state.snapshots.require_if_older(oldest);
+        if needs_checkpoint {
+            self.list_dirty(&mut state);
+        }
+        needs_checkpoint
+    }
+
+    pub(super) fn drop_expired_producers(&self, state: &mut State) {
+        let (now, expiration) = self.now_and_expiration();
+        let grace = (expiration / DELAY_FRACTION).min(GRACE_MS_MAX);
+        let since = state.configured_at;
+        if since.is_some_and(|since| now.saturating_sub(since) >= grace) {
+            state.producers.expire(now.saturating_sub(expiration));
+        }
+    }
+
+    /// Both in ms.
+    fn now_and_expiration(&self) -> (i64, i64) {
+        let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
+        let now = self.shared.env.clock.wall().as_millis();
+        (now, expiration.unwrap_or(i64::MAX))
+    }
+}

@@ -1,0 +1,127 @@
+//! Producer ids expire on idle logs and across restarts, by the time of their last write.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::{Clock, Env};
+use chronik_log::{AppendAsLeader, LogConfig, LogManager, PartitionLog};
+use chronik_types::{Durability, LeaderEpoch};
+
+use crate::support::*;
+
+/// A node whose clock runs on while it is down. Producers expire after 24 hours.
+struct Node {
+    world: SimWorld,
+    clock: Clock,
+    manager: LogManager,
+    log: Arc<PartitionLog>,
+}
+
+async fn hours(count: u64) {
+    tokio::time::sleep(Duration::from_secs(count * 3600)).await;
+}
+
+impl Node {
+    async fn new() -> Self {
+        let world = SimWorld::new();
+        world.make_dir().await;
+        let clock = world.env().clock;
+        Self::open(world, clock).await
+    }
+
+    async fn open(world: SimWorld, clock: Clock) -> Self {
+        let env = Env {
+            clock: clock.clone(),
+            ..world.env()
+        };
+        let (manager, _) = LogManager::open(&env, Path::new(DIR), options())
+            .await
+            .unwrap();
+        let create = || manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+        let log = manager.all().pop().unwrap_or_else(|| create().unwrap());
+        Self {
+            world,
+            clock,
+            manager,
+            log,
+        }
+    }
+
+    async fn restart(self, is_clean: bool) -> Self {
+        match is_clean {
+            true => self.manager.close().await.unwrap(),
+            false => self.manager.flush().await,
+        }
+        drop((self.manager, self.log));
+        self.world.disk.crash_losing_unsynced();
+        Self::open(self.world, self.clock).await
+    }
+
+    /// The record's timestamp is `skew_hours` away from the node's clock.
+    fn send(&self, id: i64, skew_hours: i64) {
+        let now = self.clock.wall();
+        let timestamp = now.as_millis() + skew_hours * 3_600_000;
+        let append = AppendAsLeader {
+            now,
+            leader_epoch: LeaderEpoch::new(0),
+            batch: batch(1, b"value", timestamp, Some((id, 0, 0))).freeze(),
+        };
+        self.log.append(append).unwrap();
+    }
+
+    async fn remaining(&self) -> Vec<i64> {
+        self.manager.expire_producers().await;
+        let producers = self.log.producers();
+        producers.iter().map(|known| known.id.get()).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_expire_on_a_log_that_gets_no_appends() {
+    let node = Node::new().await;
+    node.send(1, 0);
+    hours(10).await;
+    node.send(2, 0);
+    hours(13).await;
+    assert_eq!(node.remaining().await, [1, 2]);
+    hours(2).await;
+    assert_eq!(node.remaining().await, [2]);
+    hours(10).await;
+    assert_eq!(node.remaining().await, [0; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_neither_delay_an_expiry_nor_let_record_timestamps_decide_it() {
+    for is_clean in [true, false] {
+        let mut node = Node::new().await;
+        for (id, skew_hours) in [(1, 0), (2, -1000), (3, 1000)] {
+            node.send(id, skew_hours);
+        }
+        for round in 1..=5 {
+            node.log.set_config(LogConfig::default());
+            hours(4).await;
+            let old = node.remaining().await.into_iter().filter(|id| *id <= 3);
+            assert_eq!(old.count(), if round < 5 { 3 } else { 0 }, "round {round}");
+            hours(1).await;
+            node.send(10 + round, 0);
+            if round == 4 {
+                hours(1).await;
+            }
+            node = node.restart(is_clean).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_expires_until_a_recovered_log_has_been_served_for_a_while() {
+    let node = Node::new().await;
+    node.send(1, 0);
+    let node = node.restart(true).await;
+    hours(25).await;
+    assert_eq!(node.remaining().await, [1]);
+    node.log.set_config(LogConfig::default());
+    assert_eq!(node.remaining().await, [1]);
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    assert_eq!(node.remaining().await, [0; 0]);
+}
