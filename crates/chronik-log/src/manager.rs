@@ -56,6 +56,19 @@ pub struct Progress {
     pub logs_total: AtomicU64,
     /// Logs recovered.
     pub logs_done: AtomicU64,
+    step: Mutex<String>,
+}
+
+impl Progress {
+    /// What recovery is doing, for the node's log.
+    #[must_use]
+    pub fn step(&self) -> String {
+        self.step.lock().clone()
+    }
+
+    fn begin(&self, step: impl Into<String>) {
+        *self.step.lock() = step.into();
+    }
 }
 
 /// What recovery found.

@@ -13,6 +13,7 @@ mod construct;
 pub(crate) mod inspector;
 mod listeners;
 mod sizing;
+mod slow_start;
 mod start_error;
 mod storage;
 #[cfg(test)]

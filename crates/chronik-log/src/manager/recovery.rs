@@ -48,9 +48,10 @@ pub(super) async fn recover(
     let disk = Arc::clone(&shared.env.disk);
     disk.create_dir_all(&journal)
         .map_err(|e| FileError::new("create", &journal, e))?;
+    progress.begin("checking for interrupted compactions");
     finish_swaps(shared).await?;
     let replayed = {
-        let shared = Arc::clone(shared);
+        let (shared, progress) = (Arc::clone(shared), Arc::clone(&progress));
         chronik_io::task::blocking(move || replay(&shared, &progress)).await?
     };
     let Replayed {
@@ -62,8 +63,10 @@ pub(super) async fn recover(
         old,
     } = replayed;
     if !fresh.keeps_operations {
+        progress.begin("syncing the logs");
         checkpoint(shared, &logs).await?;
     }
+    progress.begin("syncing the new journal file");
     let finish = move || {
         let position = fresh.finish(&logs, &deleting)?;
         Ok::<_, FileError>(Recovered {
@@ -145,6 +148,7 @@ struct Old {
 fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenError> {
     let disk = &*shared.env.disk;
     let dir = shared.layout.journal();
+    progress.begin("reading the journal");
     let files = JournalFile::open_all(disk, &dir)?;
     let slot = files
         .iter()
@@ -172,6 +176,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             )
         })
         .collect();
+    progress.begin("preallocating a journal file");
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
     let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes);
@@ -202,6 +207,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             topic_id: id.topic_id,
             partition: id.partition,
         };
+        progress.begin(format!("partition {}", key.topic_partition()));
         let outcome = match loss {
             Some(loss) => Err(Failed::Lost(loss.clone())),
             None => recover_log(shared, &key, found, &scanned, &mut fresh, *id),
@@ -224,6 +230,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         progress.logs_done.fetch_add(1, Ordering::Relaxed);
         recovered_logs.push(Arc::new(log));
     }
+    progress.begin("checking for deleted and stray directories");
     let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
     let strays = strays(shared, &recovered_logs)?;
     let clean = appends_redone == 0 && scanned.hole.is_none() && has_clean_mark(shared)?;

@@ -16,7 +16,7 @@ use chronik_types::BrokerEpoch;
 use tokio::sync::watch;
 
 use super::sizing::Sizing;
-use super::{Node, StartError, background, budgets, listeners, storage};
+use super::{Node, StartError, background, budgets, listeners, slow_start, storage};
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::{Addresses, Broker, Refusals};
@@ -67,6 +67,8 @@ pub(super) async fn node(
         recovery: Arc::default(),
         node: Arc::new(OnceLock::new()),
     };
+    let progress = slow_start::log_progress(setup.env.clock.clone(), pages.clone());
+    tasks.spawn("start progress", progress);
     let http = setup.serve_http(&pages, console, &mut tasks).await?;
     let storage = Storage::open(&setup, &pages).await?;
     let mut cluster = Cluster::start(&setup, &storage).await?;
