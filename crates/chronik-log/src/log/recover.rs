@@ -10,6 +10,7 @@ mod compacted;
 mod leader_epochs;
 mod producers;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -273,7 +274,7 @@ impl PartitionLog {
         {
             log.request_scrub(active.base);
         }
-        let durable_epochs = state.epochs.clone();
+        let durable_epochs: BTreeSet<_> = state.epochs.entries().iter().copied().collect();
         // The state comes first: an operation of a log the journal does not know means nothing.
         let mut known = log.journal_state(&state);
         known.log_start = found.log_start;
@@ -289,7 +290,7 @@ impl PartitionLog {
             }
         }
         for (epoch, start) in state.epochs.entries().to_vec() {
-            if !durable_epochs.entries().contains(&(epoch, start)) {
+            if !durable_epochs.contains(&(epoch, start)) {
                 state.assigned += 1;
                 keep(state.assigned, Record::Epoch { epoch, start })?;
                 state.epochs_dirty = true;

@@ -8,7 +8,7 @@
 //! A disk without space for that takes a second path, which needs none: the logs are synced as in a
 //! checkpoint, and only their states are written, to a journal file that is not in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -477,9 +477,10 @@ fn delete_directories(
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
     let mut deleting = BTreeMap::new();
+    let in_use: BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
     for (id, name) in &scanned.deleted {
         let dir_name = dir_name_of(name, id.partition);
-        let taken = logs.iter().any(|log| log.dir_name() == dir_name);
+        let taken = in_use.contains(dir_name.as_str());
         let dir = shared.layout.partition(&dir_name);
         if !taken
             && disk
@@ -512,7 +513,7 @@ fn strays(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<Vec<String>, Fi
         .disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;
-    let known: std::collections::BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
+    let known: BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
     Ok(entries
         .into_iter()
         .filter(|entry| {
