@@ -42,7 +42,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_io::fs::File;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
-    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName, TopicPartition,
+    Durability, Instant, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName,
+    TopicPartition,
 };
 
 pub use append::{AppendAsLeader, Appended};
@@ -149,8 +150,8 @@ struct State {
     created: bool,
     class: Durability,
     config: LogConfig,
-    /// When it got its first settings, in wall-clock ms; `None` from its recovery until then.
-    configured_at: Option<i64>,
+    /// When it got its first settings; `None` from its recovery until then.
+    configured_at: Option<Instant>,
     segments: VecDeque<Segment>,
     log_start: Offset,
     /// The start as the journal has it: never ahead of the operations in front of it.
@@ -236,7 +237,7 @@ impl PartitionLog {
                 created: false,
                 class,
                 config,
-                configured_at: Some(shared.env.clock.wall().as_millis()),
+                configured_at: Some(shared.env.clock.now()),
                 segments: VecDeque::new(),
                 log_start: Offset::ZERO,
                 journaled_start: Offset::ZERO,
@@ -383,7 +384,7 @@ impl PartitionLog {
     /// Changes the settings, from the next append on.
     pub fn set_config(self: &Arc<Self>, config: LogConfig) {
         let compact = config.cleanup_compact;
-        let now = self.shared.env.clock.wall().as_millis();
+        let now = self.shared.env.clock.now();
         {
             let mut state = self.lock();
             state.config = config;

@@ -229,6 +229,14 @@ impl Producers {
         None
     }
 
+    /// For a snapshot without times: no producer is silent before `time`.
+    pub(crate) fn all_seen(&mut self, time: i64) {
+        for known in self.by_id.values_mut() {
+            known.seen = time;
+        }
+        self.seen_min = time;
+    }
+
     /// Corrects the times of a snapshot that lie in the future.
     pub(crate) fn limit_seen(&mut self, now: i64) {
         for known in self.by_id.values_mut() {

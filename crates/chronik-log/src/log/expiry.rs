@@ -5,6 +5,7 @@
 //! snapshot says, and nothing expires before the server has applied its settings.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_types::Durability;
 
@@ -17,18 +18,30 @@ const DELAY_FRACTION: i64 = 8;
 const GRACE_MS_MAX: i64 = 120_000;
 
 impl PartitionLog {
-    /// Expires producers, and returns whether a checkpoint is needed to store the times of the others.
+    /// Expires producers, and returns whether a checkpoint is needed to store the result.
     pub(crate) fn expire_producers(self: &Arc<Self>) -> bool {
         let mut state = self.lock();
         if state.gate != Gate::Open {
             return false;
         }
+        let was_large = self.has_large_producer_state(&state);
         self.drop_expired_producers(&mut state);
-        // Recovery writes journaled appends again, which makes them look new.
-        let is_redone = state.class == Durability::QuorumFsync && !state.producers.is_empty();
+        if state.class != Durability::QuorumFsync {
+            // Only its rolls and a stop write snapshots, and recovery keeps the times of its files.
+            return false;
+        }
         let (now, expiration) = self.now_and_expiration();
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
-        let needs_checkpoint = is_redone && state.snapshots.require_if_older(oldest);
+        let needs_checkpoint = match state.producers.is_empty() {
+            // Every start would load the expired producers again.
+            true if was_large => {
+                state.require_empty_snapshot();
+                true
+            }
+            true => false,
+            // Recovery writes journaled appends again, which makes them look new.
+            false => state.snapshots.require_if_older(oldest),
+        };
         if needs_checkpoint {
             self.list_dirty(&mut state);
         }
@@ -38,8 +51,9 @@ impl PartitionLog {
     pub(super) fn drop_expired_producers(&self, state: &mut State) {
         let (now, expiration) = self.now_and_expiration();
         let grace = (expiration / DELAY_FRACTION).min(GRACE_MS_MAX);
+        let grace = Duration::from_millis(grace.unsigned_abs());
         let since = state.configured_at;
-        if since.is_some_and(|since| now.saturating_sub(since) >= grace) {
+        if since.is_some_and(|since| self.shared.env.clock.now().since(since) >= grace) {
             state.producers.expire(now.saturating_sub(expiration));
         }
     }

@@ -3,7 +3,7 @@
 //! Each roll writes one, and it stays with its segment, so a truncation replays about one segment.
 //! Checkpoints write others to shorten recovery, of which only the newest two stay. A small one goes
 //! with the indexes. A large one waits until [`AMORTIZATION`] times its size was appended, and is left
-//! to the housekeeper, so that no acknowledgement waits for its sync.
+//! to the housekeeper, so that acknowledgements wait only for the sync of those of rolls.
 
 use std::sync::atomic::Ordering;
 
@@ -33,7 +33,7 @@ pub(super) struct Snapshots {
     /// The next checkpoint writes one whatever its size.
     is_required: bool,
     /// Those below may have wrong transactions, and do not stay with their segments.
-    outdated_below: Offset,
+    pub(super) outdated_below: Offset,
 }
 
 impl Snapshots {
@@ -80,7 +80,7 @@ impl PartitionLog {
     /// Decides for a checkpoint. Requests another checkpoint for a snapshot that this one must leave out.
     pub(super) fn plan_snapshot(&self, state: &State, scope: Scope) -> SnapshotPlan {
         let (size, interval) = (state.snapshot_size(), self.shared.options.index_sync_bytes);
-        let is_large = size > (interval / SMALL_FRACTION).max(SMALL_BYTES);
+        let is_large = self.is_large_snapshot(size);
         let is_amortized = state.snapshots.appended_bytes / AMORTIZATION >= size.max(interval);
         let is_closing = self.shared.is_closing.load(Ordering::Relaxed);
         let is_due = state.snapshots.is_required || (is_large && (is_amortized || is_closing));
@@ -95,6 +95,15 @@ impl PartitionLog {
         }
     }
 
+    fn is_large_snapshot(&self, size: u64) -> bool {
+        size > (self.shared.options.index_sync_bytes / SMALL_FRACTION).max(SMALL_BYTES)
+    }
+
+    /// Whether the log has producers, and a start would load many of them.
+    pub(super) fn has_large_producer_state(&self, state: &State) -> bool {
+        !state.producers.is_empty() && self.is_large_snapshot(state.snapshot_size())
+    }
+
     /// Writes the producers' state at the log's end into the page cache.
     pub(super) fn write_snapshot(&self, state: &mut State) -> Result<Written, FileError> {
         let end = state.log_end;
@@ -107,7 +116,13 @@ impl PartitionLog {
         }
         self.drop_expired_producers(state);
         let indexes = self.flush_transaction_indexes(state)?;
-        let bytes = producers::encode(&state.producers, &indexes, state.unverified().is_some());
+        let now = self.shared.env.clock.wall().as_millis();
+        let bytes = producers::encode(
+            &state.producers,
+            &indexes,
+            state.unverified().is_some(),
+            now,
+        );
         let written = self.write_whole(&producers::file_name(end), bytes)?;
         // The newest that is synced stays: should a crash tear those after it, it is used.
         // Recovery keeps none beyond the point that it finds in the journal.
@@ -182,6 +197,13 @@ impl State {
         self.snapshot_at = Some(self.log_end);
         let size = if size > 0 { size } else { self.snapshots.size };
         self.snapshots.note_written(size);
+    }
+
+    /// Has the next checkpoint write a snapshot even over the one at the log end. Only for a log without
+    /// producers, because a crash may tear the file.
+    pub(super) fn require_empty_snapshot(&mut self) {
+        self.snapshot_at = None;
+        self.snapshots.is_required = true;
     }
 
     /// An estimate for the next snapshot.

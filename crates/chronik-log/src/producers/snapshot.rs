@@ -12,6 +12,8 @@
 //! A producer expires by when this node last saw it write. If its last timestamp is more than
 //! [`SEEN_TOLERANCE_MS`] away from that time, a further entry comes first, with the time as its timestamp
 //! and -1 in every field but the id. Readers that do not expect it replace it with the next entry.
+//! In a file without any such entry, as release 0.1.0 writes it, the file's own time counts for all
+//! producers. So the first producer has one unless all of them have written just now.
 //!
 //! A log with aborted or unreplicated transactions adds this, which the checksum covers:
 //!
@@ -45,6 +47,8 @@ pub(crate) struct Snapshot {
     pub(crate) indexes: BTreeMap<Offset, IndexDigest>,
     /// Whether the transactions were derived from a log with corrupt batches.
     pub(crate) is_unverified: bool,
+    /// Whether the file says when its producers last wrote.
+    pub(crate) has_times: bool,
 }
 
 /// A file that is not a snapshot of version 1 or whose checksum does not fit.
@@ -71,13 +75,16 @@ pub(crate) fn encode(
     producers: &Producers,
     indexes: &BTreeMap<Offset, IndexDigest>,
     is_unverified: bool,
+    now: i64,
 ) -> Vec<u8> {
     let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.by_id.len() * ENTRY_BYTES);
     out.put_i16(VERSION);
     // The checksum and the count, which are filled in below.
     out.put_u64(0);
+    let is_idle = |known: &Producer| known.seen < now.saturating_sub(SEEN_TOLERANCE_MS);
+    let mut needs_time = producers.by_id.values().any(is_idle);
     for (id, known) in &producers.by_id {
-        encode_producer(&mut out, *id, known);
+        encode_producer(&mut out, *id, known, std::mem::take(&mut needs_time));
     }
     let count = ((out.len() - ENTRIES_AT - 4) / ENTRY_BYTES) as i32;
     out[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
@@ -107,8 +114,8 @@ pub(crate) fn encode(
     clippy::cast_possible_truncation,
     reason = "a batch spans less than 2^31 offsets"
 )]
-fn encode_producer(out: &mut Vec<u8>, id: ProducerId, known: &Producer) {
-    if known.seen.abs_diff(known.last_timestamp) > SEEN_TOLERANCE_MS.unsigned_abs() {
+fn encode_producer(out: &mut Vec<u8>, id: ProducerId, known: &Producer, needs_time: bool) {
+    if needs_time || known.seen.abs_diff(known.last_timestamp) > SEEN_TOLERANCE_MS.unsigned_abs() {
         out.put_i64(id.get());
         out.put_i16(NO_EPOCH);
         // Last sequence, last offset and offset delta.
@@ -204,6 +211,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     }
     let mut snapshot = Snapshot {
         producers,
+        has_times: seen_entry.is_some(),
         ..Snapshot::default()
     };
     if !input.is_empty() {
@@ -287,7 +295,7 @@ mod tests {
         producers
             .unstable
             .begin(ProducerId::new(7), Offset::new(10));
-        let bytes = encode(&producers, &BTreeMap::new(), false);
+        let bytes = encode(&producers, &BTreeMap::new(), false, 0);
         assert_eq!(bytes.len(), 10 + 46);
         assert_eq!(decode(&bytes).unwrap().producers, producers);
         producers.unstable.add_unreplicated(Ended {
@@ -303,8 +311,9 @@ mod tests {
             producers,
             indexes: [(Offset::new(2), digest)].into(),
             is_unverified: true,
+            has_times: false,
         };
-        let bytes = encode(&snapshot.producers, &snapshot.indexes, true);
+        let bytes = encode(&snapshot.producers, &snapshot.indexes, true, 0);
         assert_eq!(decode(&bytes), Ok(snapshot));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
@@ -317,7 +326,7 @@ mod tests {
     fn the_time_of_the_last_write_is_an_entry_before_those_of_the_batches() {
         let mut producers = Producers::default();
         producers.note(&header(2, 0, 1, 0), None, 1_000_000);
-        let bytes = encode(&producers, &BTreeMap::new(), false);
+        let bytes = encode(&producers, &BTreeMap::new(), false, 0);
         let mut expected = 9_i64.to_be_bytes().to_vec();
         expected.extend([0xff; 18]);
         expected.extend(1_000_000_i64.to_be_bytes());

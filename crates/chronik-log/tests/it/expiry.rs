@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_io::fs::Disk;
 use chronik_io::{Clock, Env};
 use chronik_log::{AppendAsLeader, LogConfig, LogManager, PartitionLog};
 use chronik_types::{Durability, LeaderEpoch};
@@ -124,4 +125,44 @@ async fn nothing_expires_until_a_recovered_log_has_been_served_for_a_while() {
     assert_eq!(node.remaining().await, [1]);
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(node.remaining().await, [0; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_without_times_does_not_expire_producers_by_their_record_timestamps() {
+    let node = Node::new().await;
+    node.send(1, -1000);
+    node.manager.close().await.unwrap();
+    // As release 0.1.0 writes it: without the first of the two entries.
+    let path = Path::new(DIR).join("t-0/00000000000000000001.snapshot");
+    let mut bytes = read_file(&node.world.disk, &path);
+    bytes.drain(10..56);
+    bytes[9] = 1;
+    let crc = chronik_log::checksum(&bytes[6..]);
+    bytes[2..6].copy_from_slice(&crc.to_be_bytes());
+    write_file(&node.world.disk, &path, bytes).await;
+    let node = Node::open(node.world, node.clock).await;
+    node.log.set_config(LogConfig::default());
+    hours(23).await;
+    assert_eq!(node.remaining().await, [1]);
+    hours(2).await;
+    assert_eq!(node.remaining().await, [0; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_does_not_load_a_large_state_that_has_expired() {
+    let node = Node::new().await;
+    for id in 0..6000 {
+        node.manager.wait_for_journal_space().await;
+        node.send(id, 0);
+    }
+    let node = node.restart(true).await;
+    node.log.set_config(LogConfig::default());
+    hours(25).await;
+    assert_eq!(node.remaining().await, [0; 0]);
+    hours(1).await;
+    let node = node.restart(false).await;
+    assert_eq!(node.log.producers(), []);
+    let files = node.world.disk.list(&Path::new(DIR).join("t-0")).unwrap();
+    let snapshots = files.iter().filter(|file| file.name.ends_with(".snapshot"));
+    assert_eq!(snapshots.map(|file| file.len).collect::<Vec<_>>(), [10]);
 }

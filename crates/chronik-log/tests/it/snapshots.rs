@@ -176,6 +176,8 @@ async fn no_acknowledgement_waits_for_the_sync_of_a_large_snapshot() {
     }
     world.disk.inject("*.snapshot", Fault::HungSync);
     for sequence in 1..=8 {
+        // Paused time advances once the housekeeper has prepared the journal files that a bypass needs.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         send(&log, 0, sequence, 8000);
         let durable = tokio::time::timeout(Duration::from_secs(60), manager.flush());
         durable.await.expect("the append is durable");

@@ -20,6 +20,8 @@ use crate::producers::{self, Producers, Snapshot};
 /// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
 /// so only an earlier deletion or a rebuild of its transaction indexes can change it.
 const ATTEMPTS: usize = 3;
+/// A file's time of modification is rounded down to this.
+const FILE_TIME_STEP_MS: i64 = 1000;
 
 /// The producer state and the transaction indexes of a log as of one offset.
 #[derive(Debug)]
@@ -129,7 +131,9 @@ impl PartitionLog {
         let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
         let from = used.map_or(start, |(taken_at, _)| taken_at);
         let (tail, tail_bytes) = self.replay(access, snapshot.producers, from..end)?;
-        let whole = match indexes.is_intact && !snapshot.is_unverified {
+        let outdated_below = access.with(|state| state.snapshots.outdated_below);
+        let is_outdated = used.is_some() && taken_at < outdated_below;
+        let whole = match indexes.is_intact && !snapshot.is_unverified && !is_outdated {
             true => None,
             false => Some(self.replay(access, Producers::default(), start..end)?.0),
         };
@@ -159,8 +163,10 @@ impl PartitionLog {
             let opened = access.with(|state| {
                 let at = state.segment_of(span.offsets.start)?;
                 let segment = &mut state.segments[at];
-                // A file's time of modification is rounded down to seconds.
-                replay.now = segment.written_at.saturating_add(1000).min(now);
+                replay.now = segment
+                    .written_at
+                    .saturating_add(FILE_TIME_STEP_MS)
+                    .min(now);
                 Some(segment.scan(&self.shared))
             });
             // A segment that was deleted meanwhile has changed the versions.
@@ -223,13 +229,16 @@ impl PartitionLog {
                 known.is_none_or(|known| known.next() == taken_at)
             };
             // A checkpoint may have removed it since the directory was listed.
-            let Some(bytes) = self.read_snapshot(taken_at)? else {
+            let Some((bytes, written_at)) = self.read_snapshot(taken_at)? else {
                 continue;
             };
-            let Some(read) = producers::decode(&bytes).ok().filter(is_current) else {
+            let Some(mut read) = producers::decode(&bytes).ok().filter(is_current) else {
                 tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot");
                 continue;
             };
+            if !read.has_times {
+                read.producers.all_seen(written_at);
+            }
             // Compaction may have removed the markers of its open transactions.
             if taken_at >= cleaned || read.producers.first_open_transaction().is_none() {
                 return Ok(Some((taken_at, bytes.len() as u64, read)));
@@ -255,14 +264,17 @@ impl PartitionLog {
         }))
     }
 
-    fn read_snapshot(&self, taken_at: Offset) -> Result<Option<Bytes>, FileError> {
+    /// The bytes of a snapshot, and a time that is not before it was written.
+    fn read_snapshot(&self, taken_at: Offset) -> Result<Option<(Bytes, i64)>, FileError> {
         let path = self.dir.join(producers::file_name(taken_at));
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let failed = |e| FileError::new("read", &path, e);
         let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
-        read_up_to(&*file, 0, len).map(Some).map_err(failed)
+        let bytes = read_up_to(&*file, 0, len).map_err(failed)?;
+        let modified = file.modified().map_or(i64::MAX, |time| time.as_millis());
+        Ok(Some((bytes, modified.saturating_add(FILE_TIME_STEP_MS))))
     }
 }
 
