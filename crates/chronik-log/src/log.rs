@@ -9,9 +9,11 @@
 //! - `append`: leaders' and followers' batches. - `read`: ranges. - `time`: by timestamp.
 //! - `change`: truncate, reset, log start, class, delete. - `checkpoint`: syncing and covering.
 //! - `recover`: from the files and the journal. - `retention`: what may go. - `compact`: the last
-//!   record of each key stays. - `flush`: a sync on request.
+//!   record of each key stays.
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
+//! - `snapshots`: when the producer state is written, and which of its files stay.
+//! - `expiry`: producers that have stopped writing.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
@@ -19,7 +21,7 @@ mod change;
 mod checkpoint;
 mod compact;
 mod damage;
-mod flush;
+mod expiry;
 mod index_builder;
 mod read;
 mod recover;
@@ -27,6 +29,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod snapshots;
 mod time;
 mod transactions;
 mod verifier;
@@ -39,24 +42,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_io::fs::File;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
-    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName, TopicPartition,
+    Durability, Instant, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName,
+    TopicPartition,
 };
 
 pub use append::{AppendAsLeader, Appended};
-pub(crate) use checkpoint::sync;
+pub(crate) use checkpoint::{Scope, sync};
 use compact::Cleaning;
-pub(crate) use compact::{CleanError, Cleanability, LastBatches, decode_cleaned, finish_swaps};
+pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
 pub use compact::{Compaction, CompactionProgress, CompactionRun};
 pub use damage::Finding;
 use read::Mark;
-pub(crate) use read::region::FileRegions;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
+use recover::RebuiltProducers;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
 pub use retention::{NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;
+use snapshots::Snapshots;
 pub use transactions::StableView;
 use transactions::Transactions;
 pub use verifier::Damage;
@@ -64,10 +69,16 @@ pub use verifier::Damage;
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::FileError;
-use crate::journal::queue::Entry;
+use crate::journal::queue;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
 use crate::producers::{ActiveProducer, Producers};
-use crate::shared::Shared;
+use crate::shared::SharedState;
+
+/// What a log shares with the other logs of its data directory.
+pub(crate) type Shared = SharedState<PartitionLog>;
+
+/// An operation of a log in the journal's queue.
+pub(crate) type Entry = queue::Entry<PartitionLog>;
 
 /// Says whose a partition's directory is, in Kafka's format.
 pub(crate) const OWNER_FILE: &str = "partition.metadata";
@@ -139,6 +150,8 @@ struct State {
     created: bool,
     class: Durability,
     config: LogConfig,
+    /// When it got its first settings; `None` from its recovery until then.
+    configured_at: Option<Instant>,
     segments: VecDeque<Segment>,
     log_start: Offset,
     /// The start as the journal has it: never ahead of the operations in front of it.
@@ -148,6 +161,8 @@ struct State {
     epochs: LeaderEpochs,
     epochs_dirty: bool,
     producers: Producers,
+    /// What they will be after the pending truncation.
+    prepared_producers: Option<Box<RebuiltProducers>>,
     transactions: Transactions,
     /// The greatest operation number given out.
     assigned: u64,
@@ -192,7 +207,8 @@ struct State {
     synced_snapshot: Option<Offset>,
     /// The one of the last roll, for the next checkpoint to sync.
     rolled_snapshot: Option<Written>,
-    /// Bytes appended since indexes and producer snapshot were last written for a checkpoint.
+    snapshots: Snapshots,
+    /// Bytes appended since the indexes were last written for a checkpoint.
     since_index_sync: u64,
     /// Where recent appends begin: log end and node-wide appended bytes, at intervals.
     recent: VecDeque<(Offset, u64)>,
@@ -221,6 +237,7 @@ impl PartitionLog {
                 created: false,
                 class,
                 config,
+                configured_at: Some(shared.env.clock.now()),
                 segments: VecDeque::new(),
                 log_start: Offset::ZERO,
                 journaled_start: Offset::ZERO,
@@ -229,6 +246,8 @@ impl PartitionLog {
                 epochs: LeaderEpochs::default(),
                 epochs_dirty: false,
                 producers: Producers::default(),
+                prepared_producers: None,
+                snapshots: Snapshots::default(),
                 transactions: Transactions::default(),
                 assigned: 0,
                 pending: None,
@@ -281,6 +300,10 @@ impl PartitionLog {
         }
     }
 
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
     pub(crate) fn dir_name(&self) -> &str {
         &self.dir_name
     }
@@ -305,7 +328,7 @@ impl PartitionLog {
             if offsets.durable_end >= upto.min(offsets.log_end) || self.is_deleted() {
                 return;
             }
-            self.shared.queue.flush().await;
+            self.shared.journal.queue.flush().await;
         }
     }
 
@@ -335,15 +358,21 @@ impl PartitionLog {
         operation <= self.lock().journaled_covered
     }
 
+    /// Whether a checkpoint has synced the records below `end`, as far as the log still has them.
+    pub(crate) fn is_synced_below(&self, end: Offset) -> bool {
+        let state = self.lock();
+        state.journaled_point.offset >= end.min(state.log_end)
+    }
+
     /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).
     pub async fn wait_for_journal_space(&self) {
-        self.shared.queue.wait_for_journal_space().await;
+        self.shared.journal.queue.wait_for_journal_space().await;
     }
 
     /// Whether appends of any log of this node wait for their sync.
     #[must_use]
     pub fn is_journal_busy(&self) -> bool {
-        self.shared.queue.pending_bytes() > 0
+        self.shared.journal.queue.pending_bytes() > 0
     }
 
     /// The settings in force.
@@ -355,9 +384,14 @@ impl PartitionLog {
     /// Changes the settings, from the next append on.
     pub fn set_config(self: &Arc<Self>, config: LogConfig) {
         let compact = config.cleanup_compact;
-        self.lock().config = config;
+        let now = self.shared.env.clock.now();
+        {
+            let mut state = self.lock();
+            state.config = config;
+            state.configured_at.get_or_insert(now);
+        }
         if compact {
-            self.shared.consider_cleaning(self);
+            self.shared.cleaner.add_candidate(self.id(), self);
         }
     }
 
@@ -446,10 +480,13 @@ impl PartitionLog {
 
     /// The journal writer is about to put a record into a frame.
     pub(crate) fn note_written(&self, operation: u64, record: &mut Record) {
-        let written = self
-            .written
-            .fetch_max(operation, Ordering::Relaxed)
-            .max(operation);
+        let before = self.written.fetch_max(operation, Ordering::Relaxed);
+        assert!(
+            operation == 0 || operation > before,
+            "operation {operation} of {} is journaled after operation {before}",
+            self.dir_name
+        );
+        let written = before.max(operation);
         if let Record::State(state) = record {
             state.journaled = written;
         }
@@ -464,6 +501,11 @@ impl PartitionLog {
         sequence: u64,
     ) -> Result<Option<Offset>, FileError> {
         let mut state = self.lock();
+        assert!(
+            operation <= state.assigned,
+            "operation {operation} of {} is durable but was never queued",
+            self.dir_name
+        );
         if operation > state.covered {
             match state.uncovered.back_mut() {
                 Some(last) if last.0 == sequence => last.1 = operation,
@@ -499,7 +541,7 @@ impl PartitionLog {
     fn list_dirty(self: &Arc<Self>, state: &mut State) {
         if !state.listed_dirty {
             state.listed_dirty = true;
-            self.shared.add_dirty(self);
+            self.shared.housekeeper.add_dirty(self.id(), self);
         }
     }
 
@@ -512,7 +554,7 @@ impl PartitionLog {
     ) -> bool {
         state.assigned += 1;
         self.list_dirty(state);
-        self.shared.queue.push(Entry {
+        self.shared.journal.queue.push(Entry {
             log: Arc::clone(self),
             operation: state.assigned,
             record,
@@ -527,7 +569,7 @@ impl PartitionLog {
         record: Record,
         done: Option<tokio::sync::oneshot::Sender<()>>,
     ) -> bool {
-        self.shared.queue.push(Entry {
+        self.shared.journal.queue.push(Entry {
             log: Arc::clone(self),
             operation: 0,
             record,

@@ -19,15 +19,18 @@ use chronik_variants::BrokenVariant;
 
 use crate::batch::Header;
 use crate::error::AppendError;
-use crate::log::LastBatches;
 use crate::transactions::{AbortedTransaction, ControlRecord};
 
-pub(crate) use snapshot::{Snapshot, decode, encode, file_name};
+pub(crate) use snapshot::{Snapshot, decode, encode, encoded_bytes_min, file_name};
 use unstable::{Ended, UnstableTransactions};
 pub use verification::{TransactionalWrite, VerificationGuard};
 
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
+
+/// The last batch of each producer with state: its epoch, and the last offset of its data, or else
+/// of its last marker. If neither is known, every marker of that epoch counts as the last.
+pub(crate) type LastBatches = BTreeMap<ProducerId, (ProducerEpoch, Option<Offset>)>;
 
 /// One remembered batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,6 +97,8 @@ pub(crate) struct Producers {
     markers: u64,
     /// The number of the last marker whose producer's state is gone.
     last_forgotten_marker: u64,
+    /// No producer was last seen before this time, so that most checks for expiry read none.
+    seen_min: i64,
 }
 
 impl Producers {
@@ -182,6 +187,7 @@ impl Producers {
         }
         known.last_timestamp = header.max_timestamp;
         known.seen = now;
+        self.seen_min = self.seen_min.min(now);
         if header.is_control() {
             self.markers += 1;
             (known.last_marker, known.guards_from) = (self.markers, self.markers);
@@ -206,6 +212,8 @@ impl Producers {
             if known.batches.len() == BATCHES_MAX {
                 known.batches.pop_front();
             }
+            // Most producers of a large state have written one batch.
+            known.batches.reserve_exact(1);
             known.batches.push_back(BatchMark {
                 first_sequence,
                 last_sequence: first_sequence.plus(header.last_offset_delta),
@@ -221,22 +229,41 @@ impl Producers {
         None
     }
 
-    /// A stop says nothing about producers: none is silent before `now`.
-    pub(crate) fn all_seen(&mut self, now: i64) {
+    /// For a snapshot without times: no producer is silent before `time`.
+    pub(crate) fn all_seen(&mut self, time: i64) {
         for known in self.by_id.values_mut() {
-            known.seen = now;
+            known.seen = time;
         }
+        self.seen_min = time;
+    }
+
+    /// Corrects the times of a snapshot that lie in the future.
+    pub(crate) fn limit_seen(&mut self, now: i64) {
+        for known in self.by_id.values_mut() {
+            known.seen = known.seen.min(now);
+        }
+        self.seen_min = self.seen_min.min(now);
     }
 
     /// Forgets producers that have been silent since `oldest` and have no open transaction.
     pub(crate) fn expire(&mut self, oldest: i64) {
+        if oldest <= self.seen_min {
+            return;
+        }
+        self.seen_min = i64::MAX;
         self.by_id.retain(|_, known| {
             let stays = known.txn_first_offset.is_some() || known.seen >= oldest;
-            if !stays {
+            if stays {
+                self.seen_min = self.seen_min.min(known.seen);
+            } else {
                 self.last_forgotten_marker = self.last_forgotten_marker.max(known.last_marker);
             }
             stays
         });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
     }
 
     /// Takes the state of another history of the log, which invalidates every verification guard.
@@ -269,6 +296,7 @@ impl Producers {
             }
         }
         self.unstable = replayed.unstable;
+        self.seen_min = self.seen_min.min(replayed.seen_min);
     }
 
     /// The first offset of the oldest open transaction.
@@ -295,14 +323,15 @@ impl Producers {
     /// The last batch of each producer, which compaction keeps. Without a batch that has a sequence,
     /// as in `__consumer_offsets`, that is its last marker.
     pub(crate) fn last_batches(&self) -> LastBatches {
-        let last = |known: &Producer| {
-            let data = known.batches.back().map(|mark| mark.last_offset);
-            data.or(known.last_marker_offset)
-        };
         self.by_id
             .iter()
-            .map(|(id, known)| (*id, (known.epoch, last(known))))
+            .map(|(id, known)| (*id, (known.epoch, known.last_offset())))
             .collect()
+    }
+
+    /// The offset that [`Self::last_batches`] has for one producer.
+    pub(crate) fn last_offset(&self, id: ProducerId) -> Option<Offset> {
+        self.by_id.get(&id)?.last_offset()
     }
 
     pub(crate) fn describe(&self) -> Vec<ActiveProducer> {
@@ -321,13 +350,20 @@ impl Producers {
     }
 }
 
+impl Producer {
+    fn last_offset(&self) -> Option<Offset> {
+        let data = self.batches.back().map(|mark| mark.last_offset);
+        data.or(self.last_marker_offset)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::batch::BatchProducer;
     use chronik_types::LeaderEpoch;
 
-    fn header(epoch: i16, sequence: i32, count: i32, base: i64) -> Header {
+    pub(super) fn header(epoch: i16, sequence: i32, count: i32, base: i64) -> Header {
         Header {
             base_offset: Offset::new(base),
             size: 100,

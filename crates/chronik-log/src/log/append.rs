@@ -214,7 +214,7 @@ impl PartitionLog {
             AppendError::Fatal
         })?;
         if state.segments.len() > segments && state.config.cleanup_compact {
-            self.shared.consider_cleaning(self);
+            self.shared.cleaner.add_candidate(self.id(), self);
         }
         match state.class {
             Durability::QuorumFsync => {
@@ -245,7 +245,7 @@ impl PartitionLog {
         if is_open || shared.descriptors.admit(&shared.env) {
             return Ok(());
         }
-        shared.housekeeping.notify_one();
+        shared.housekeeper.wake();
         let none = chronik_io::too_many_open_files();
         let error = FileError::new("open", &self.dir, none);
         Err(AppendError::Storage(error))
@@ -299,6 +299,7 @@ impl PartitionLog {
         let bytes = batches.len() as u64;
         self.note_recent(state, first.base_offset, bytes);
         state.since_index_sync += bytes;
+        state.snapshots.note_appended(bytes, now.as_millis());
         state.log_end = last.next_offset();
         Ok(())
     }
@@ -346,9 +347,9 @@ impl PartitionLog {
     fn set_leftover_aside(&self) -> Result<(), FileError> {
         // A file without an owner was torn by the crash; no file at all is not our way.
         if self.dir_owner()?.is_ours() {
-            return self.shared.rename_for_deletion(&self.dir_name);
+            return self.shared.remover.rename_for_deletion(&self.dir_name);
         }
-        if let Some(renamed) = self.shared.rename_aside(&self.dir_name, "-stray")? {
+        if let Some(renamed) = self.shared.remover.rename_aside(&self.dir_name, "-stray")? {
             tracing::warn!(
                 event = "directory_set_aside",
                 renamed,
@@ -423,11 +424,11 @@ impl PartitionLog {
             // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
             unless_out_of_space(active.finish(shared))?;
             if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
+                state.note_snapshot(snapshot.2);
                 state.rolled_snapshot = Some(snapshot);
-                state.snapshot_at = Some(state.log_end);
             }
             if state.class == Durability::QuorumMemory {
-                shared.want_roll_sync();
+                shared.housekeeper.request_checkpoint();
             }
         }
         state

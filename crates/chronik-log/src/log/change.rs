@@ -7,16 +7,17 @@
 use std::sync::Arc;
 
 use chronik_io::WaitCause;
-use chronik_io::task::spawn_owner;
+use chronik_io::task::{blocking, detached, spawn_owner};
 use chronik_types::{Durability, Offset};
 use tokio::sync::oneshot;
 
-use super::checkpoint::sync;
+use super::checkpoint::{Scope, sync};
 use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
+use crate::shared::remover::WaitsForDirectory;
 
 impl PartitionLog {
     /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
@@ -24,8 +25,13 @@ impl PartitionLog {
     /// new log end when the files are cut. In `quorum-fsync` a crash cannot bring anything back then.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
-        let (end, done) = {
-            let _no_swap = self.rewriting.lock().await;
+        // The gate must open again even if the caller goes away.
+        detached(Arc::clone(self).run_truncation(to)).await
+    }
+
+    async fn run_truncation(self: Arc<Self>, to: Offset) -> Result<Offset, LogError> {
+        let no_swap = self.rewriting.lock().await;
+        let end = {
             let mut state = self.lock();
             state.check_change()?;
             if to >= state.log_end {
@@ -37,13 +43,24 @@ impl PartitionLog {
             let (at, position, end) = self.boundary(&mut state, to)?;
             tracing::debug!(log = self.dir_name, %to, %end, segment = at, position, "truncating");
             state.gate = Gate::Busy;
-            let (sender, done) = oneshot::channel();
+            end
+        };
+        // Not in the journal writer, for which the appends of all logs wait.
+        let log = Arc::clone(&self);
+        let prepared = blocking(move || log.prepare_producers(end)).await;
+        let (sender, done) = oneshot::channel();
+        {
+            let mut state = self.lock();
+            if state.gate != Gate::Busy {
+                return Err(LogError::NotFound);
+            }
             if !self.enqueue(&mut state, Record::Truncate { to: end }, Some(sender)) {
                 return Err(LogError::Closed);
             }
             state.pending = Some(state.assigned);
-            (end, done)
-        };
+            state.prepared_producers = prepared;
+        }
+        drop(no_swap);
         done.await.map_err(|_| LogError::Closed)?;
         Ok(end)
     }
@@ -72,7 +89,7 @@ impl PartitionLog {
     pub async fn set_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         let Some(done) = self.raise_log_start(start)? else {
             // Whoever moved it may still be waiting.
-            self.shared.queue.flush().await;
+            self.shared.journal.queue.flush().await;
             return Ok(false);
         };
         done.await.map_err(|_| LogError::Closed)?;
@@ -136,8 +153,8 @@ impl PartitionLog {
 
     async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
         // The journal knows the log then, and its state record cannot wait behind its creation.
-        self.shared.queue.flush().await;
-        let _alone = self.shared.checkpointing.lock().await;
+        self.shared.journal.queue.flush().await;
+        let _alone = self.shared.housekeeper.checkpointing.lock().await;
         {
             let state = self.lock();
             state.check_change()?;
@@ -146,7 +163,7 @@ impl PartitionLog {
             }
         }
         // Most of the work while appends go on, the rest behind the gate.
-        if let Some(work) = self.begin_checkpoint(true)? {
+        if let Some(work) = self.begin_checkpoint(Scope::Everything)? {
             sync(&self.shared, &[work]).await;
         }
         {
@@ -156,7 +173,7 @@ impl PartitionLog {
         }
         let _refusing = self.shared.env.waiting_for(WaitCause::Checkpoint);
         let done = loop {
-            let work = match self.begin_checkpoint(true) {
+            let work = match self.begin_checkpoint(Scope::Everything) {
                 Ok(work) => work,
                 Err(error) => {
                     self.directory_is_free();
@@ -213,7 +230,7 @@ impl PartitionLog {
         if state.gate == Gate::Deleted {
             return Err(LogError::NotFound);
         }
-        let renamed = self.shared.rename_aside(&self.dir_name, "-stray")?;
+        let renamed = self.shared.remover.rename_aside(&self.dir_name, "-stray")?;
         state.gate = Gate::Deleted;
         state.dir_is_own = false;
         Ok(renamed)
@@ -228,19 +245,6 @@ impl PartitionLog {
             Ok(done)
         } else {
             Err(LogError::Closed)
-        }
-    }
-
-    /// Keeps appends out until a directory of the same name is gone.
-    pub(crate) fn wait_for_directory(&self) {
-        self.lock().gate = Gate::Busy;
-    }
-
-    /// The directory is free now.
-    pub(crate) fn directory_is_free(&self) {
-        let mut state = self.lock();
-        if state.gate == Gate::Busy {
-            state.gate = Gate::Open;
         }
     }
 
@@ -343,6 +347,7 @@ impl PartitionLog {
         state.producers.replace(Producers::default());
         state.forget_aborted();
         state.snapshot_at = None;
+        state.snapshots.note_written(0);
         state.synced_snapshot = None;
         state.recent.clear();
         state.open_again();
@@ -384,10 +389,10 @@ impl PartitionLog {
         state.forget_aborted();
         if !state.dir_is_own {
             // Nothing of this log is on disk; a directory of its name is somebody else's.
-            self.shared.has_no_directory(&self.dir_name);
+            self.shared.remover.has_no_directory(&self.dir_name);
             return Ok(());
         }
-        self.shared.rename_for_deletion(&self.dir_name)
+        self.shared.remover.rename_for_deletion(&self.dir_name)
     }
 
     /// Renames a segment's files as Kafka does and leaves their removal to the housekeeper.
@@ -405,7 +410,7 @@ impl PartitionLog {
         let path = self.dir.join(name);
         let to = self.dir.join(format!("{name}.deleted"));
         match self.shared.env.disk.rename(&path, &to) {
-            Ok(()) => self.shared.add_file_deletion(to),
+            Ok(()) => self.shared.remover.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             // The longer name needs a directory block.
             Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_there(name)?,
@@ -435,6 +440,19 @@ impl PartitionLog {
             Ok(()) => Ok(()),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(FileError::new("remove", &path, e)),
+        }
+    }
+}
+
+impl WaitsForDirectory for PartitionLog {
+    fn wait_for_directory(&self) {
+        self.lock().gate = Gate::Busy;
+    }
+
+    fn directory_is_free(&self) {
+        let mut state = self.lock();
+        if state.gate == Gate::Busy {
+            state.gate = Gate::Open;
         }
     }
 }

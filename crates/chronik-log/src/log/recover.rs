@@ -10,6 +10,7 @@ mod compacted;
 mod leader_epochs;
 mod producers;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,17 +20,18 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 use chronik_variants::BrokenVariant;
 
+pub(super) use producers::RebuiltProducers;
+
 use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
-use super::{Gate, PartitionKey, PartitionLog, State};
+use super::{Gate, PartitionKey, PartitionLog, Shared, State};
 use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
 use crate::error::{FileError, unless_out_of_space};
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{Operation, Place, Traced};
 use crate::producers::Producers;
-use crate::shared::Shared;
 
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
 const INDEXED_BYTES_MIN: u64 = 4096;
@@ -235,6 +237,7 @@ impl PartitionLog {
         let class = found.state.class;
         let log = Self::new(shared, key, class, LogConfig::default());
         let mut state = log.lock();
+        state.configured_at = None;
         let now = log.shared.env.clock.wall();
         let advanced = log.advance_past_compaction(found, now)?;
         let found = advanced.as_ref().unwrap_or(found);
@@ -271,7 +274,7 @@ impl PartitionLog {
         {
             log.request_scrub(active.base);
         }
-        let durable_epochs = state.epochs.clone();
+        let durable_epochs: BTreeSet<_> = state.epochs.entries().iter().copied().collect();
         // The state comes first: an operation of a log the journal does not know means nothing.
         let mut known = log.journal_state(&state);
         known.log_start = found.log_start;
@@ -287,7 +290,7 @@ impl PartitionLog {
             }
         }
         for (epoch, start) in state.epochs.entries().to_vec() {
-            if !durable_epochs.entries().contains(&(epoch, start)) {
+            if !durable_epochs.contains(&(epoch, start)) {
                 state.assigned += 1;
                 keep(state.assigned, Record::Epoch { epoch, start })?;
                 state.epochs_dirty = true;

@@ -13,74 +13,16 @@ use chronik_io::task::spawn_owner;
 use chronik_types::Instant;
 use tokio::sync::{oneshot, watch};
 
-use crate::config::MaintenanceOptions;
+use super::callbacks::Callbacks;
 use crate::error::LogError;
-use crate::log::{CleanError, Cleanability, CompactionRun, PartitionLog};
-use crate::shared::Shared;
-
-/// How fast a compaction may go, and whether it may go on.
-#[derive(Debug)]
-pub(crate) struct Pace {
-    shared: Arc<Shared>,
-    /// Tells that there may be another rate.
-    upkeep: watch::Receiver<MaintenanceOptions>,
-    stopped: watch::Receiver<bool>,
-}
-
-impl Pace {
-    fn new(shared: &Arc<Shared>, stopped: watch::Receiver<bool>) -> Self {
-        Self {
-            shared: Arc::clone(shared),
-            upkeep: shared.maintenance_changes(),
-            stopped,
-        }
-    }
-
-    /// Counts bytes read and written, and waits as long as they should have taken. An error once
-    /// the manager closes.
-    pub(crate) async fn spend(&mut self, read: u64, written: u64) -> Result<(), CleanError> {
-        let Self {
-            shared,
-            upkeep,
-            stopped,
-        } = self;
-        let stats = &shared.stats;
-        stats.cleaner_read_bytes.fetch_add(read, Ordering::Relaxed);
-        stats
-            .cleaner_written_bytes
-            .fetch_add(written, Ordering::Relaxed);
-        let clock = &shared.env.clock;
-        let due = shared.cleaning_bandwidth.spend(clock.now(), read + written);
-        let wait = async {
-            tokio::select! {
-                () = clock.sleep_until(due) => {}
-                // What was to be waited for at the old rate is forgotten.
-                _ = upkeep.changed() => {}
-            }
-            shared.queue.wait_for_journal_space().await;
-        };
-        let mut stop = stopped.clone();
-        tokio::select! {
-            () = wait => {}
-            _ = stop.wait_for(|stopped| *stopped) => {}
-        }
-        if *stopped.borrow() {
-            return Err(CleanError::Changed);
-        }
-        Ok(())
-    }
-
-    /// Counts records that are gone.
-    pub(crate) fn dropped(&self, records: u64) {
-        let stats = &self.shared.stats;
-        stats
-            .cleaner_records_dropped
-            .fetch_add(records, Ordering::Relaxed);
-    }
-}
+use crate::log::{CleanError, Cleanability, CompactionRun, Pace, PartitionLog, Shared};
 
 /// Runs until told to stop.
-pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    callbacks: Arc<Callbacks>,
+    mut stopped: watch::Receiver<bool>,
+) {
     let clock = &shared.env.clock;
     // Since when something is held back: the backoff counts from there, however often others wake
     // the cleaner meanwhile, and however often it changes.
@@ -94,12 +36,12 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
             }
         };
         let timed = tokio::select! {
-            () = shared.cleaning.notified() => false,
+            () = shared.cleaner.woken() => false,
             () = backoff => true,
             _ = stopped.wait_for(|stopped| *stopped) => return,
         };
         let before = since.filter(|_| !timed);
-        since = match round(&shared, &stopped, timed).await {
+        since = match round(&shared, &callbacks, &stopped, timed).await {
             true => before.or_else(|| Some(clock.now())),
             false => None,
         };
@@ -107,24 +49,31 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
 }
 
 /// Compacts until nothing is dirty enough; whether something is held back.
-async fn round(shared: &Arc<Shared>, stopped: &watch::Receiver<bool>, timed: bool) -> bool {
+async fn round(
+    shared: &Arc<Shared>,
+    callbacks: &Callbacks,
+    stopped: &watch::Receiver<bool>,
+    timed: bool,
+) -> bool {
     let mut failed: Vec<Arc<PartitionLog>> = Vec::new();
     loop {
-        let found = consider(shared);
+        let found = consider(shared, callbacks);
         let waiting = found.waiting.iter().chain(&found.dirty);
-        shared.put_to_clean(waiting.chain(&failed));
+        for log in waiting.chain(&failed) {
+            shared.cleaner.put_back(log.id(), log);
+        }
         let is_new = |log: &&Arc<PartitionLog>| !failed.iter().any(|old| Arc::ptr_eq(old, log));
         let Some(log) = found.dirty.iter().find(is_new) else {
             if timed && found.wants_checkpoint {
                 // Nothing else would raise the recovery point of a log that is hardly written to.
-                shared.want_roll_sync();
+                shared.housekeeper.request_checkpoint();
             }
             return !found.waiting.is_empty() || !failed.is_empty();
         };
         if *stopped.borrow() {
             return false;
         }
-        match clean(shared, log, stopped.clone()).await {
+        match clean(shared, callbacks, log, stopped.clone()).await {
             Ok(Some(_)) => {}
             // It is being truncated, switched or deleted, or the node stops.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
@@ -145,11 +94,11 @@ struct Found {
     wants_checkpoint: bool,
 }
 
-fn consider(shared: &Shared) -> Found {
+fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
     let mut found = Found::default();
     let mut dirty = Vec::new();
-    for log in shared.take_to_clean() {
-        let Some(stable) = shared.stable_end(&log) else {
+    for log in shared.cleaner.take_candidates() {
+        let Some(stable) = callbacks.stable_end(&log) else {
             found.waiting.push(log);
             continue;
         };
@@ -169,11 +118,12 @@ fn consider(shared: &Shared) -> Found {
 
 async fn clean(
     shared: &Arc<Shared>,
+    callbacks: &Callbacks,
     log: &Arc<PartitionLog>,
     stopped: watch::Receiver<bool>,
 ) -> Result<Option<CompactionRun>, CleanError> {
-    let _alone = shared.cleaning_alone.lock().await;
-    let Some(stable) = shared.stable_end(log) else {
+    let _alone = shared.cleaner.exclusive.lock().await;
+    let Some(stable) = callbacks.stable_end(log) else {
         return Ok(None);
     };
     let began = shared.env.clock.now();
@@ -193,13 +143,14 @@ async fn clean(
 /// [`clean`] on a task of its own: a swap that has begun must end even if the caller goes away.
 pub(super) async fn clean_detached(
     shared: &Arc<Shared>,
+    callbacks: Arc<Callbacks>,
     log: Arc<PartitionLog>,
     stopped: watch::Receiver<bool>,
 ) -> Result<Option<CompactionRun>, LogError> {
     let (sender, done) = oneshot::channel();
     let own = Arc::clone(shared);
     spawn_owner(&shared.env.exit, "compaction", async move {
-        let _ = sender.send(clean(&own, &log, stopped).await);
+        let _ = sender.send(clean(&own, &callbacks, &log, stopped).await);
     });
     let result = done.await.map_err(|_| LogError::Closed)?;
     Ok(result?)

@@ -8,7 +8,7 @@
 //! A disk without space for that takes a second path, which needs none: the logs are synced as in a
 //! checkpoint, and only their states are written, to a journal file that is not in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -25,11 +25,11 @@ use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
 use crate::log::{
-    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, dir_name_of, finish_swaps,
+    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, Shared, dir_name_of, finish_swaps,
     is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
-use crate::shared::{Deletion, Shared};
+use crate::shared::remover::Deletion;
 
 /// What the manager starts with.
 pub(super) struct Recovered {
@@ -48,9 +48,10 @@ pub(super) async fn recover(
     let disk = Arc::clone(&shared.env.disk);
     disk.create_dir_all(&journal)
         .map_err(|e| FileError::new("create", &journal, e))?;
+    progress.begin("checking for interrupted compactions");
     finish_swaps(shared).await?;
     let replayed = {
-        let shared = Arc::clone(shared);
+        let (shared, progress) = (Arc::clone(shared), Arc::clone(&progress));
         chronik_io::task::blocking(move || replay(&shared, &progress)).await?
     };
     let Replayed {
@@ -62,8 +63,10 @@ pub(super) async fn recover(
         old,
     } = replayed;
     if !fresh.keeps_operations {
+        progress.begin("syncing the logs");
         checkpoint(shared, &logs).await?;
     }
+    progress.begin("syncing the new journal file");
     let finish = move || {
         let position = fresh.finish(&logs, &deleting)?;
         Ok::<_, FileError>(Recovered {
@@ -94,6 +97,7 @@ pub(super) async fn recover(
         .await
         .map_err(|e| sync(&shared.layout.root, e))?;
     shared
+        .journal
         .files
         .start((header.sequence, recovered.position.file.clone()), free);
     for log in &recovered.logs {
@@ -117,7 +121,7 @@ async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), F
         for work in &works {
             work.log.finish_recovery_checkpoint(work);
             if work.is_partial {
-                shared.put_off();
+                shared.housekeeper.put_off();
             }
         }
     }
@@ -144,6 +148,7 @@ struct Old {
 fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenError> {
     let disk = &*shared.env.disk;
     let dir = shared.layout.journal();
+    progress.begin("reading the journal");
     let files = JournalFile::open_all(disk, &dir)?;
     let slot = files
         .iter()
@@ -171,9 +176,10 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             )
         })
         .collect();
+    progress.begin("preallocating a journal file");
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
-    let has_space = |dir| shared.has_space_for(dir, 2 * bytes);
+    let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes);
     let file = match has_space(&dir) && has_space(&shared.layout.root) {
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,
@@ -201,6 +207,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             topic_id: id.topic_id,
             partition: id.partition,
         };
+        progress.begin(format!("partition {}", key.topic_partition()));
         let outcome = match loss {
             Some(loss) => Err(Failed::Lost(loss.clone())),
             None => recover_log(shared, &key, found, &scanned, &mut fresh, *id),
@@ -223,6 +230,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         progress.logs_done.fetch_add(1, Ordering::Relaxed);
         recovered_logs.push(Arc::new(log));
     }
+    progress.begin("checking for deleted and stray directories");
     let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
     let strays = strays(shared, &recovered_logs)?;
     let clean = appends_redone == 0 && scanned.hole.is_none() && has_clean_mark(shared)?;
@@ -469,9 +477,10 @@ fn delete_directories(
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
     let mut deleting = BTreeMap::new();
+    let in_use: BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
     for (id, name) in &scanned.deleted {
         let dir_name = dir_name_of(name, id.partition);
-        let taken = logs.iter().any(|log| log.dir_name() == dir_name);
+        let taken = in_use.contains(dir_name.as_str());
         let dir = shared.layout.partition(&dir_name);
         if !taken
             && disk
@@ -479,7 +488,7 @@ fn delete_directories(
                 .map_err(|e| FileError::new("check for", &dir, e))?
         {
             deleting.insert(dir_name.clone(), (*id, name.clone()));
-            shared.rename_for_deletion(&dir_name)?;
+            shared.remover.rename_for_deletion(&dir_name)?;
         }
     }
     for entry in disk
@@ -487,7 +496,7 @@ fn delete_directories(
         .map_err(|e| FileError::new("list", root, e))?
     {
         if entry.is_dir && entry.name.ends_with("-delete") {
-            shared.add_deletion(Deletion::Directory {
+            shared.remover.add_deletion(Deletion::Directory {
                 renamed: entry.name,
                 was: None,
             });
@@ -504,7 +513,7 @@ fn strays(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<Vec<String>, Fi
         .disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;
-    let known: std::collections::BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
+    let known: BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
     Ok(entries
         .into_iter()
         .filter(|entry| {

@@ -14,11 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
 
-use super::queue::Entry;
-use super::record::{LogId, Record};
-use crate::log::PartitionLog;
-use crate::manager::checkpoint_logs;
-use crate::shared::Shared;
+use super::housekeeper::checkpoint_logs;
+use crate::journal::record::{LogId, Record};
+use crate::log::{Entry, PartitionLog, Scope, Shared};
 
 /// The parked appends of one log; never empty.
 #[derive(Debug, Default)]
@@ -28,7 +26,7 @@ struct Parked {
     tried: u64,
 }
 
-/// See the module's documentation.
+/// The appends that wait for a sync of their segments instead of a journal write.
 #[derive(Debug, Default)]
 pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,
@@ -116,8 +114,8 @@ impl Bypass {
     /// False if another checkpoint runs, which may take long, or if the journal is short of space:
     /// what is left of it is for the checkpoint that frees a file.
     fn start_checkpoint(&mut self, shared: &Arc<Shared>) -> bool {
-        let alone = Arc::clone(&shared.checkpointing).try_lock_owned();
-        let Some(alone) = alone.ok().filter(|_| shared.files.has_next()) else {
+        let alone = Arc::clone(&shared.housekeeper.checkpointing).try_lock_owned();
+        let Some(alone) = alone.ok().filter(|_| shared.journal.files.has_next()) else {
             return false;
         };
         let mut logs = Vec::with_capacity(self.logs.len());
@@ -131,11 +129,11 @@ impl Bypass {
         spawn_owner(&shared.env.exit, "segment commit", async move {
             let waiting = own.env.waiting_for(WaitCause::Checkpoint);
             own.stats.set_bypass_began(Some(own.env.clock.now()));
-            checkpoint_logs(&own, &logs, false).await;
+            checkpoint_logs(&own, &logs, Scope::Commit).await;
             own.stats.set_bypass_began(None);
             drop((waiting, alone));
             is_over.store(true, Ordering::Release);
-            own.queue.wake_writer();
+            own.journal.queue.wake_writer();
         });
         true
     }
