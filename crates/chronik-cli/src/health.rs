@@ -4,24 +4,21 @@
 //! Absent: the health of the whole cluster, which `chronik cluster status` reports.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chronik_http::{Client, HttpError, Response, Url};
 use chronik_settings::{Endpoint, HTTP_LISTENER, Setting, parse_endpoints};
-use chronik_tls::rustls::pki_types::ServerName;
-use chronik_tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
+use chronik_tls::rustls::ClientConfig;
 use chronik_tls::{Store, TlsSettings};
 use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
 use super::load_test::{duration, failure, flag, option, positive_duration, usage, value};
-use super::{Failure, Outcome, given, output};
+use super::{Failure, Outcome, cluster, given, output};
 
 const LISTENER: &str = "chronik.http.listener";
 const POLL: Duration = Duration::from_millis(200);
-const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// The flags that choose another check than readiness, with their routes.
 const CHECKS: [(&str, &str, &str); 3] = [
@@ -70,16 +67,19 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    cluster::run(report(args))
+}
+
+async fn report(args: &ArgMatches) -> Outcome {
     let probe = Probe::new(args)?;
-    let timeout = value(args, "timeout");
     let patience = args.get_one::<Duration>("wait").copied();
     let deadline = Instant::now() + patience.unwrap_or_default();
     let (is_healthy, detail) = loop {
-        let (is_healthy, detail) = probe.check(timeout);
+        let (is_healthy, detail) = probe.check().await;
         if is_healthy || Instant::now() + POLL > deadline {
             break (is_healthy, detail);
         }
-        std::thread::sleep(POLL);
+        tokio::time::sleep(POLL).await;
     };
     if is_healthy || args.get_flag("json") {
         let json = json!({ "check": probe.route, "healthy": is_healthy, "detail": detail });
@@ -97,11 +97,11 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-#[derive(Clone)]
 struct Probe {
     endpoint: Endpoint,
     route: &'static str,
-    tls: Option<Arc<ClientConfig>>,
+    url: Url,
+    client: Client,
 }
 
 impl Probe {
@@ -123,58 +123,35 @@ impl Probe {
             endpoint.host = loopback.to_owned();
         }
         let chosen = CHECKS.iter().find(|(name, ..)| args.get_flag(name));
-        Ok(Self {
+        let route = chosen.map_or("/readyz", |(_, route, _)| *route);
+        let client = Client {
             tls: tls(&settings, args.get_one("tls-ca"), &endpoint)?,
-            route: chosen.map_or("/readyz", |(_, route, _)| *route),
+            timeout: value(args, "timeout"),
+        };
+        let scheme = client.tls.as_ref().map_or("http", |_| "https");
+        let url = Url::parse(&format!("{scheme}://{}{route}", endpoint.address()));
+        Ok(Self {
+            url: url.ok_or_else(|| usage(format!("{endpoint} is not a valid address")))?,
             endpoint,
+            route,
+            client,
         })
     }
 
     /// Whether the node responds with 200, and its reason or the error.
-    fn check(&self, timeout: Duration) -> (bool, String) {
-        // The thread bounds the name lookup too, which has no timeout of its own.
-        let (sender, response) = mpsc::channel();
-        let probe = self.clone();
-        std::thread::spawn(move || sender.send(probe.get(timeout)));
+    async fn check(&self) -> (bool, String) {
         let endpoint = &self.endpoint;
-        match response.recv_timeout(timeout) {
-            Ok(Ok(text)) => parse(&text).unwrap_or_else(|| {
-                let why = "is not the node's HTTP listener, or uses HTTPS (--tls-ca FILE)";
-                (false, format!("{endpoint} {why}"))
-            }),
-            Ok(Err(error)) => (
-                false,
-                format!("cannot reach the node at {endpoint}: {error}"),
-            ),
-            Err(_) => (
-                false,
-                format!("the node at {endpoint} did not respond within {timeout:?}"),
-            ),
-        }
-    }
-
-    fn get(&self, timeout: Duration) -> io::Result<String> {
-        let socket = TcpStream::connect(self.endpoint.address())?;
-        // Ends the thread after the caller has given up.
-        socket.set_read_timeout(Some(timeout * 2))?;
-        let Some(config) = &self.tls else {
-            return self.exchange(socket);
+        let detail = match self.client.get(&self.url).await {
+            Ok(response) => return summarize(&response),
+            Err(HttpError::Io(error)) => format!("cannot reach the node at {endpoint}: {error}"),
+            Err(HttpError::TimedOut(limit)) => {
+                format!("the node at {endpoint} did not respond within {limit:?}")
+            }
+            Err(HttpError::NotHttp | HttpError::TooLarge) => {
+                format!("{endpoint} is not the node's HTTP listener, or uses HTTPS (--tls-ca FILE)")
+            }
         };
-        let name = ServerName::try_from(self.endpoint.host.clone()).map_err(io::Error::other)?;
-        let session = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
-        self.exchange(StreamOwned::new(session, socket))
-    }
-
-    fn exchange(&self, mut stream: impl Read + Write) -> io::Result<String> {
-        let (route, host) = (self.route, &self.endpoint);
-        let request = format!("GET {route} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut response = Vec::new();
-        match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response) {
-            // The end of a TLS connection need not be announced.
-            Err(error) if response.is_empty() => Err(error),
-            _ => Ok(String::from_utf8_lossy(&response).into_owned()),
-        }
+        (false, detail)
     }
 }
 
@@ -204,12 +181,11 @@ fn tls(
 }
 
 /// Whether the status is 200, and the first line of the body.
-fn parse(response: &str) -> Option<(bool, String)> {
-    let (head, body) = response.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/")?.split_whitespace().nth(1)?;
+fn summarize(response: &Response) -> (bool, String) {
+    let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
     let detail = body.lines().next().filter(|line| !line.is_empty());
     let detail = detail.map_or_else(|| format!("HTTP status {status}"), str::to_owned);
-    Some((status == "200", detail))
+    (status == 200, detail)
 }
 
 #[cfg(test)]
@@ -218,12 +194,14 @@ mod tests {
 
     #[test]
     fn only_the_status_200_is_healthy() {
-        let ready = parse("HTTP/1.1 200 OK\r\na: b\r\n\r\nready\n");
-        assert_eq!(ready, Some((true, "ready".to_owned())));
-        let starting = parse("HTTP/1.1 503 Unavailable\r\n\r\nrecovering logs\n");
-        assert_eq!(starting, Some((false, "recovering logs".to_owned())));
-        let other = parse("HTTP/1.1 404 Not Found\r\n\r\n");
-        assert_eq!(other, Some((false, "HTTP status 404".to_owned())));
-        assert_eq!(parse(""), None);
+        for (status, body, is_healthy, detail) in [
+            (200, "ready\n", true, "ready"),
+            (503, "recovering logs\n", false, "recovering logs"),
+            (404, "", false, "HTTP status 404"),
+        ] {
+            let body = body.into();
+            let summary = summarize(&Response { status, body });
+            assert_eq!(summary, (is_healthy, detail.to_owned()));
+        }
     }
 }

@@ -31,6 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("chronik-tls", &["chronik-io"]),
+    ("chronik-http", &["chronik-io"]),
     (
         "chronik-settings",
         &[
@@ -65,6 +66,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-log",
             "chronik-raft",
             "chronik-tls",
+            "chronik-http",
             "chronik-settings",
             "chronik-client",
             VARIANTS,
@@ -105,6 +107,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-controller",
             "chronik-log",
             "chronik-tls",
+            "chronik-http",
             "chronik-settings",
             "chronik-client",
             "chronik-verify",

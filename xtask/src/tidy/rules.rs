@@ -19,6 +19,7 @@ const SIMULATED: &[&str] = &[
     "chronik-log",
     "chronik-raft",
     "chronik-tls",
+    "chronik-http",
     "chronik-settings",
     "chronik-client",
     "chronik-server",

@@ -17,9 +17,8 @@ use super::failure::{Failure, Unavailable};
 use super::jwt::{Claims, KeySet, TokenError};
 
 const ON_DEMAND_SPACING: Duration = Duration::from_secs(1);
-const FETCH_MAX: Duration = Duration::from_secs(5);
 
-/// See the module's documentation.
+/// A listener's key set, and where it comes from.
 pub(crate) struct Jwks {
     env: Env,
     config: OAuthConfig,
@@ -108,8 +107,7 @@ impl Jwks {
     }
 
     async fn fetch(&self) -> Result<KeySet, String> {
-        let read = tokio::time::timeout(FETCH_MAX, self.location.read(&self.env.disk)).await;
-        parse(&read.map_err(|_| "the request timed out")??)
+        parse(&self.location.read(&self.env.disk).await?)
     }
 }
 

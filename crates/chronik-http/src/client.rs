@@ -1,0 +1,137 @@
+//! Sends one request per connection, and reads the whole response.
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::net;
+use chronik_io::task::BoxFuture;
+use hyper::body::{Body as _, Incoming};
+use hyper::client::conn::http1;
+use hyper::http::request::Builder;
+use hyper::{Method, Request, header};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+
+use crate::error::{HttpError, from_hyper};
+use crate::url::Url;
+
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The settings of requests.
+#[derive(Clone)]
+pub struct Client {
+    /// Verifies the server of an `https` URL.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The limit for one call, from the name lookup to the last byte.
+    pub timeout: Duration,
+}
+
+/// A complete response.
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The body.
+    pub body: Vec<u8>,
+}
+
+/// Plaintext and TLS share one type, so that hyper's connection is compiled once.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+type Call<'a> = BoxFuture<'a, Result<Response, HttpError>>;
+
+impl Client {
+    /// Sends a GET request.
+    pub fn get<'a>(&'a self, url: &'a Url) -> Call<'a> {
+        self.limited(self.send(url, head(Method::GET, url), String::new()))
+    }
+
+    fn limited<'a>(&self, call: Call<'a>) -> Call<'a> {
+        let limit = self.timeout;
+        Box::pin(async move {
+            let response = tokio::time::timeout(limit, call).await;
+            response.unwrap_or(Err(HttpError::TimedOut(limit)))
+        })
+    }
+
+    fn send<'a>(&'a self, url: &'a Url, head: Builder, body: String) -> Call<'a> {
+        Box::pin(async move {
+            let request = head.body(body).map_err(io::Error::other)?;
+            let handshake = http1::handshake(TokioIo::new(self.connect(url).await?)).await;
+            let (mut sender, connection) = handshake.map_err(|error| from_hyper(&error))?;
+            let exchange = async {
+                let response = sender.send_request(request).await;
+                read(response.map_err(|error| from_hyper(&error))?).await
+            };
+            let drive = async {
+                // The connection passes its error on to the response or its body.
+                let _ = connection.await;
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                response = exchange => response,
+                never = drive => never,
+            }
+        })
+    }
+
+    async fn connect(&self, url: &Url) -> io::Result<Box<dyn Stream>> {
+        let socket = net::connect(&url.address()).await?;
+        if !url.is_https() {
+            return Ok(Box::new(socket));
+        }
+        let config = self.tls.clone();
+        let config = config.ok_or_else(|| io::Error::other("HTTPS needs a trust store"))?;
+        let name = ServerName::try_from(url.host().to_owned()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(config).connect(name, socket).await?;
+        Ok(Box::new(stream))
+    }
+}
+
+fn head(method: Method, url: &Url) -> Builder {
+    Request::builder()
+        .method(method)
+        .uri(url.target())
+        .header(header::HOST, url.authority())
+        .header(header::ACCEPT, "application/json")
+        .header(header::USER_AGENT, "chronik")
+        .header(header::CONNECTION, "close")
+}
+
+async fn read(response: hyper::Response<Incoming>) -> Result<Response, HttpError> {
+    let (head, mut incoming) = response.into_parts();
+    let is_delimited = head.headers.contains_key(header::CONTENT_LENGTH)
+        || head.headers.contains_key(header::TRANSFER_ENCODING);
+    let mut body = Vec::new();
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut incoming).poll_frame(cx)).await {
+        let data = match frame.map_err(|error| from_hyper(&error)) {
+            Ok(frame) => frame.into_data().unwrap_or_default(),
+            // Many servers close without TLS's close_notify.
+            Err(HttpError::Io(error))
+                if !is_delimited && error.kind() == io::ErrorKind::UnexpectedEof =>
+            {
+                break;
+            }
+            Err(error) => return Err(error),
+        };
+        if body.len() + data.len() > BODY_BYTES_MAX {
+            return Err(HttpError::TooLarge);
+        }
+        body.extend_from_slice(&data);
+    }
+    Ok(Response {
+        status: head.status.as_u16(),
+        body,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! Requests to a server on loopback that sends given bytes.
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+
+const CLIENT: Client = Client {
+    tls: None,
+    timeout: Duration::from_secs(60),
+};
+
+/// Sends each response on one connection, and closes it.
+async fn serve(responses: Vec<String>) -> Url {
+    let listener = net::bind("127.0.0.1:0").await.unwrap();
+    let url = Url::parse(&format!("http://{}/", listener.local_addr().unwrap()));
+    tokio::spawn(async move {
+        for response in responses {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                assert_ne!(socket.read_buf(&mut request).await.unwrap(), 0);
+            }
+            // The client may stop reading.
+            let _ = socket.write_all(response.as_bytes()).await;
+        }
+    });
+    url.unwrap()
+}
+
+async fn get(response: &str) -> Result<(u16, Vec<u8>), HttpError> {
+    let url = serve(vec![response.to_owned()]).await;
+    let response = CLIENT.get(&url).await?;
+    Ok((response.status, response.body))
+}
+
+#[tokio::test]
+async fn a_body_is_complete_only_with_its_last_byte() {
+    for rest in [
+        "Content-Length: 4\r\n\r\nabcd",
+        "transfer-encoding: chunked\r\n\r\n1\r\na\r\n3\r\nbcd\r\n0\r\n\r\n",
+    ] {
+        let response = format!("HTTP/1.1 503 Unavailable\r\n{rest}");
+        assert_eq!(get(&response).await.unwrap(), (503, b"abcd".into()));
+        for len in 0..response.len() {
+            assert!(get(&response[..len]).await.is_err(), "{len}");
+        }
+    }
+    let until_closed = get("HTTP/1.0 200 OK\r\n\r\nabcd").await;
+    assert_eq!(until_closed.unwrap(), (200, b"abcd".into()));
+}
+
+#[tokio::test]
+async fn another_protocol_a_large_body_and_silence_are_errors() {
+    for other in ["", "SSH-2.0-server\r\n"] {
+        assert!(matches!(get(other).await, Err(HttpError::NotHttp)));
+    }
+    let largest = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(BODY_BYTES_MAX));
+    assert_eq!(get(&largest).await.unwrap().1.len(), BODY_BYTES_MAX);
+    let larger = get(&(largest + "x")).await;
+    assert!(matches!(larger, Err(HttpError::TooLarge)));
+
+    let silent = net::bind("127.0.0.1:0").await.unwrap();
+    let url = Url::parse(&format!("http://{}", silent.local_addr().unwrap())).unwrap();
+    let impatient = Client {
+        tls: None,
+        timeout: Duration::from_millis(10),
+    };
+    let response = impatient.get(&url).await;
+    assert!(matches!(response, Err(HttpError::TimedOut(_))));
+}

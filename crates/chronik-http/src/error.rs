@@ -1,0 +1,45 @@
+//! Why a request has no response.
+
+use std::error::Error;
+use std::time::Duration;
+use std::{fmt, io};
+
+/// A failed request. A response with an error status is not one.
+#[derive(Debug)]
+pub enum HttpError {
+    /// The name lookup, the socket or TLS failed.
+    Io(io::Error),
+    /// The server closed the connection without a response, or sent something that is not HTTP.
+    NotHttp,
+    /// The response was not complete after this time.
+    TimedOut(Duration),
+    /// The body is larger than 1 MiB.
+    TooLarge,
+}
+
+impl fmt::Display for HttpError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Io(error) => error.fmt(f),
+            Self::NotHttp => f.write_str("the response is missing or not valid HTTP"),
+            Self::TimedOut(limit) => write!(f, "the request timed out after {limit:?}"),
+            Self::TooLarge => f.write_str("the response is larger than 1 MiB"),
+        }
+    }
+}
+
+impl Error for HttpError {}
+
+impl From<io::Error> for HttpError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// hyper's own message names only the stage, so the socket's error replaces it.
+pub(crate) fn from_hyper(error: &hyper::Error) -> HttpError {
+    match error.source().and_then(|e| e.downcast_ref::<io::Error>()) {
+        Some(cause) => HttpError::Io(io::Error::new(cause.kind(), cause.to_string())),
+        None => HttpError::NotHttp,
+    }
+}

@@ -1,0 +1,13 @@
+//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`.
+//!
+//! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
+//! query, which may hold a secret.
+//! Absent: connection reuse, proxies, compression and credentials in the URL.
+
+mod client;
+mod error;
+mod url;
+
+pub use client::{Client, Response};
+pub use error::HttpError;
+pub use url::Url;
