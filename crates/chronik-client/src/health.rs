@@ -197,6 +197,9 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     if node.is_full() {
         problems.push("has a full disk".to_owned());
     }
+    if let Some(state) = overview.state_of(id) {
+        problems.extend_from_slice(&state.tls_faults);
+    }
     let stalls = overview
         .image_of(id)
         .into_iter()

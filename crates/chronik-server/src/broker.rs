@@ -10,6 +10,7 @@ mod operations;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
 pub(crate) mod survey;
+pub(crate) mod tls_reports;
 mod transactions;
 
 use std::sync::Arc;

@@ -116,6 +116,8 @@ pub(crate) enum PeerApiKey {
     DescribeQuorum,
     /// A node's version, disk and replica sizes.
     NodeReport,
+    /// The state of a node's TLS files, or whether it would accept a certificate.
+    TlsReport,
     /// A range of a partition, for the repair of a corrupt segment.
     RangeFetch,
     /// Verifies that partitions are in a transaction, or adds them.
@@ -142,6 +144,7 @@ impl PeerApiKey {
             Self::ReserveRecovery => 10_141,
             Self::DescribeQuorum => 10_110,
             Self::NodeReport => 10_120,
+            Self::TlsReport => 10_121,
             Self::RangeFetch => 10_130,
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
@@ -149,7 +152,7 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 14] = [
+    const OWN: [Self; 15] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -160,6 +163,7 @@ impl PeerApiKey {
         Self::ReserveRecovery,
         Self::DescribeQuorum,
         Self::NodeReport,
+        Self::TlsReport,
         Self::RangeFetch,
         Self::CheckPartitions,
         Self::WriteMarkers,

@@ -64,7 +64,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.keystore.location",
         "",
         Kind::Path,
-        "PEM or PKCS#12 file with the node's certificate chain and private key; reloaded when it changes.",
+        "PEM, PKCS#12 or JKS file with the node's certificate chain and private key; reloaded when it changes.",
     ),
     plain(
         "chronik.ssl.key.location",
@@ -76,7 +76,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.keystore.type",
         "JKS",
         STORE_TYPE,
-        "Format of the key store. The content decides whether it is PEM or PKCS#12; a real JKS file is refused.",
+        "Format of the key store. The content decides whether it is PEM, PKCS#12 or JKS.",
     ),
     plain(
         "ssl.keystore.password",
@@ -106,13 +106,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.truststore.location",
         "",
         Kind::Path,
-        "PEM or PKCS#12 file with the CAs that sign the certificates of clients and other nodes; reloaded when it changes.",
+        "PEM, PKCS#12 or JKS file with the CAs that sign the certificates of clients and other nodes; reloaded when it changes.",
     ),
     plain(
         "ssl.truststore.type",
         "JKS",
         STORE_TYPE,
-        "Format of the trust store. The content decides whether it is PEM or PKCS#12; a real JKS file is refused.",
+        "Format of the trust store. The content decides whether it is PEM, PKCS#12 or JKS.",
     ),
     plain(
         "ssl.truststore.password",

@@ -1,8 +1,25 @@
-//! The fields of an X.509 certificate that principals, metrics and [`crate::verify`] need.
+//! The fields of an X.509 certificate that principals, metrics and verification need.
+//!
+//! `x509-cert` decodes times and extensions. Names and the signed part stay as they are encoded,
+//! because decoding would reorder the attributes of a name, and so change its principal.
+
+use x509_cert::der::Decode as _;
+use x509_cert::der::oid::db::rfc5280::{
+    ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH,
+};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_cert::time::Time;
 
 use crate::der::{self, BOOLEAN, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::distinguished_name;
-use crate::error::StoreError;
+
+/// The end of a connection that a certificate identifies.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Server,
+    Client,
+}
 
 /// A parsed certificate. Parsing verifies nothing.
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +28,7 @@ pub struct Certificate<'a> {
     pub(crate) signed: &'a [u8],
     pub(crate) signature_algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
-    pub(crate) is_version_1: bool,
+    is_version_1: bool,
     pub(crate) issuer: &'a [u8],
     pub(crate) subject: &'a [u8],
     pub(crate) not_before: u64,
@@ -20,9 +37,14 @@ pub struct Certificate<'a> {
     pub(crate) key_info: &'a [u8],
     pub(crate) key_algorithm: &'a [u8],
     pub(crate) key: &'a [u8],
-    pub(crate) is_ca: bool,
-    pub(crate) has_alternative_names: bool,
+    is_ca: bool,
+    /// The most intermediates that may follow this CA in a path.
+    path_length_max: Option<u32>,
+    alternative_names: Option<&'a [u8]>,
+    key_usage: Option<&'a [u8]>,
+    extended_key_usage: Option<&'a [u8]>,
     pub(crate) has_name_constraints: bool,
+    pub(crate) has_unknown_critical_extension: bool,
 }
 
 impl<'a> Certificate<'a> {
@@ -34,6 +56,11 @@ impl<'a> Certificate<'a> {
     /// The subject as Kafka writes it in a principal, such as `CN=alice,OU=dev,O=Example`.
     pub fn subject(&self) -> String {
         distinguished_name::format(self.subject).expect("parsing has checked the subject")
+    }
+
+    /// The issuer, in the same form; empty if it is malformed.
+    pub fn issuer(&self) -> String {
+        distinguished_name::format(self.issuer).unwrap_or_default()
     }
 
     /// The subject's common name.
@@ -51,9 +78,37 @@ impl<'a> Certificate<'a> {
         self.not_after
     }
 
-    /// Whether it may sign other certificates. A root of version 1 cannot say so.
+    /// Whether it may sign other certificates as part of a trust store. A root of version 1 cannot say so.
     pub(crate) fn may_issue(&self) -> bool {
         self.is_ca || (self.is_version_1 && self.issuer == self.subject)
+    }
+
+    /// Whether it may be an intermediate CA with `depth` further ones between it and the peer.
+    pub(crate) fn may_issue_below(&self, depth: u32) -> bool {
+        let may_sign = |der| KeyUsage::from_der(der).is_ok_and(|usage| usage.key_cert_sign());
+        self.is_ca
+            && self.path_length_max.is_none_or(|max| depth <= max)
+            && self.key_usage.is_none_or(may_sign)
+    }
+
+    /// Whether its extended key usage, if it has one, includes the purpose.
+    pub(crate) fn allows(&self, purpose: Purpose) -> bool {
+        let wanted = match purpose {
+            Purpose::Server => [ID_KP_SERVER_AUTH, ANY_EXTENDED_KEY_USAGE],
+            Purpose::Client => [ID_KP_CLIENT_AUTH, ANY_EXTENDED_KEY_USAGE],
+        };
+        self.extended_key_usage.is_none_or(|der| {
+            let usages = ExtendedKeyUsage::from_der(der);
+            usages.is_ok_and(|usages| usages.0.iter().any(|usage| wanted.contains(usage)))
+        })
+    }
+
+    /// The subject's alternative names; `None` if they cannot be decoded.
+    pub(crate) fn alternative_names(&self) -> Option<Vec<GeneralName>> {
+        match self.alternative_names {
+            Some(der) => Some(SubjectAltName::from_der(der).ok()?.0),
+            None => Some(Vec::new()),
+        }
     }
 
     fn read(der: &'a [u8]) -> der::Result<Self> {
@@ -82,8 +137,12 @@ impl<'a> Certificate<'a> {
             key_algorithm: key.take(SEQUENCE)?,
             key: key.bits()?,
             is_ca: false,
-            has_alternative_names: false,
+            path_length_max: None,
+            alternative_names: None,
+            key_usage: None,
+            extended_key_usage: None,
             has_name_constraints: false,
+            has_unknown_critical_extension: false,
         };
         while !fields.is_empty() {
             let field = fields.any()?;
@@ -94,51 +153,36 @@ impl<'a> Certificate<'a> {
         Ok(certificate)
     }
 
-    fn read_extensions(&mut self, mut extensions: Der<'_>) -> der::Result<()> {
+    fn read_extensions(&mut self, mut extensions: Der<'a>) -> der::Result<()> {
+        let is_true = |flag: Option<&[u8]>| matches!(flag, Some([1..=255]));
         while !extensions.is_empty() {
             let mut extension = extensions.sequence()?;
             let oid = extension.oid()?;
-            extension.optional(BOOLEAN)?;
-            let mut value = extension.enter(OCTET_STRING)?;
+            let is_critical = is_true(extension.optional(BOOLEAN)?);
+            let value = extension.take(OCTET_STRING)?;
             match oid.as_str() {
-                "2.5.29.17" => self.has_alternative_names = true,
+                "2.5.29.15" => self.key_usage = Some(value),
+                "2.5.29.17" => self.alternative_names = Some(value),
                 "2.5.29.19" => {
-                    let flag = value.sequence()?.optional(BOOLEAN)?;
-                    self.is_ca = matches!(flag, Some([1..=255]));
+                    let mut fields = Der(value).sequence()?;
+                    self.is_ca = is_true(fields.optional(BOOLEAN)?);
+                    self.path_length_max = fields.number().ok();
                 }
                 "2.5.29.30" => self.has_name_constraints = true,
-                _ => {}
+                "2.5.29.37" => self.extended_key_usage = Some(value),
+                // Key identifiers, CRL locations and policies restrict nothing that is checked here.
+                "2.5.29.14" | "2.5.29.31" | "2.5.29.32" | "2.5.29.35" => {}
+                _ => self.has_unknown_critical_extension |= is_critical,
             }
         }
         Ok(())
     }
 }
 
-/// A UTCTime or GeneralizedTime in seconds since 1970; earlier times are 0.
+/// A time in seconds since 1970. An earlier or invalid one is 0, which as the end of a validity has passed.
 fn time(validity: &mut Der<'_>) -> der::Result<u64> {
-    let element = validity.any()?;
-    let digits = element.content.strip_suffix(b"Z").unwrap_or_default();
-    if !digits.iter().all(u8::is_ascii_digit) {
-        return Err(StoreError::Malformed);
-    }
-    let pairs = digits.as_chunks::<2>().0.iter();
-    let pairs: Vec<_> = pairs
-        .map(|[a, b]| i64::from((a - b'0') * 10 + (b - b'0')))
-        .collect();
-    let (year, rest) = match (element.tag, pairs.as_slice()) {
-        (0x17, [year @ ..50, rest @ ..]) => (2000 + year, rest),
-        (0x17, [year, rest @ ..]) => (1900 + year, rest),
-        (0x18, [century, year, rest @ ..]) => (century * 100 + year, rest),
-        _ => return Err(StoreError::Malformed),
-    };
-    let &[month @ 1..=12, day @ 1..=31, hour, minute, second] = rest else {
-        return Err(StoreError::Malformed);
-    };
-    // Years begin in March here, so that the leap day comes last.
-    let (year, month) = (year - i64::from(month < 3), (month + 9) % 12);
-    let leap_days = year / 4 - year / 100 + year / 400;
-    let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 719_469;
-    Ok(u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).unwrap_or(0))
+    let time = Time::from_der(validity.any()?.encoded);
+    Ok(time.map_or(0, |time| time.to_unix_duration().as_secs()))
 }
 
 #[cfg(test)]
@@ -148,14 +192,13 @@ mod tests {
     #[test]
     fn both_forms_of_time_become_seconds_since_1970() {
         for (tag, text, seconds) in [
-            (0x17, "700101000000Z", Some(0)),
-            (0x17, "240229120000Z", Some(1_709_208_000)),
-            (0x18, "21000301000001Z", Some(4_107_542_401)),
-            (0x17, "241301000000Z", None),
-            (0x17, "2401010000Z", None),
+            (0x17, "240229120000Z", 1_709_208_000),
+            (0x18, "21000301000001Z", 4_107_542_401),
+            (0x18, "00010101000000Z", 0),
+            (0x17, "241301000000Z", 0),
         ] {
-            let encoded = der::encode(tag, text.as_bytes());
-            assert_eq!(time(&mut Der(&encoded)).ok(), seconds, "{text}");
+            let encoded = [&[tag, text.len() as u8], text.as_bytes()].concat();
+            assert_eq!(time(&mut Der(&encoded)), Ok(seconds), "{text}");
         }
     }
 }

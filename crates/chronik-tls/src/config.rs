@@ -14,6 +14,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocol
 
 use crate::error::TlsError;
 use crate::settings::TlsSettings;
+use crate::signature;
 use crate::verify::{ClientVerifier, ServerVerifier, Trust};
 
 /// `ssl.client.auth`: whether a server asks for a client certificate.
@@ -28,10 +29,11 @@ pub enum ClientAuth {
 }
 
 /// What [`TlsSettings::load`] has read.
+#[derive(Clone)]
 pub struct Credentials {
-    identity: Option<Arc<CertifiedKey>>,
+    pub(crate) identity: Option<Arc<CertifiedKey>>,
     /// `None` is the system's roots.
-    trusted: Option<Vec<CertificateDer<'static>>>,
+    pub(crate) trusted: Option<Vec<CertificateDer<'static>>>,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     skip_host_name_check: bool,
@@ -54,11 +56,7 @@ impl Credentials {
             let text = "ssl.enabled.protocols must include TLSv1.2 or TLSv1.3";
             return Err(TlsError(text.to_owned()));
         }
-        #[expect(
-            deprecated,
-            reason = "ring has no post-quantum key exchange; see decision 0021"
-        )]
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = signature::provider();
         let suites = &mut provider.cipher_suites;
         suites.retain(|suite| versions.contains(&suite.version()));
         let supported: Vec<_> = suites.iter().map(suite_name).collect();
@@ -93,16 +91,7 @@ impl Credentials {
 
     /// The configuration of a client. Without a trust store it reads the system's roots.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let trusted = self.trusted.clone();
-        let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
-        if trusted.is_empty() {
-            let text = "the system has no root certificates; set ssl.truststore.location";
-            return Err(TlsError(text.to_owned()));
-        }
-        let verifier = ServerVerifier {
-            trust: Trust::new(trusted, &self.provider),
-            skip_host_name_check: self.skip_host_name_check,
-        };
+        let verifier = self.server_verifier()?;
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| TlsError(error.to_string()))?
@@ -135,7 +124,7 @@ impl Credentials {
             (_, Some(trusted)) => {
                 let trust = Trust::new(trusted.clone(), &self.provider);
                 let is_required = client_auth == ClientAuth::Required;
-                let verifier = ClientVerifier::new(trust, &self.provider, is_required);
+                let verifier = ClientVerifier::new(trust, is_required);
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
@@ -143,6 +132,28 @@ impl Credentials {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
+    }
+
+    /// Without a trust store it reads the system's roots.
+    pub(crate) fn server_verifier(&self) -> Result<ServerVerifier, TlsError> {
+        let trusted = self.trusted.clone();
+        let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
+        if trusted.is_empty() {
+            let text = "the system has no root certificates; set ssl.truststore.location";
+            return Err(TlsError(text.to_owned()));
+        }
+        Ok(ServerVerifier {
+            trust: Trust::new(trusted, &self.provider),
+            skip_host_name_check: self.skip_host_name_check,
+        })
+    }
+
+    /// Whether a server with this key can use one of the allowed cipher suites.
+    pub(crate) fn has_suite_for_key(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| {
+            let mut suites = self.provider.cipher_suites.iter();
+            suites.any(|suite| suite.usable_for_signature_algorithm(identity.key.algorithm()))
+        })
     }
 
     fn resolver(&self) -> Option<Arc<SingleCertAndKey>> {

@@ -9,7 +9,6 @@ use ring::digest;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::UnbufferedServerConnection;
-use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 
@@ -18,7 +17,8 @@ use crate::config::{ClientAuth, Credentials};
 use crate::error::TlsError;
 use crate::handshake::{self, HandshakeError};
 use crate::session::{Engine, Session};
-use crate::settings::TlsSettings;
+use crate::settings::{StoreKind, TlsSettings};
+use crate::stores::Stores;
 use crate::stream::{self, ReadHalf, WriteHalf};
 
 /// Whether a context also opens connections.
@@ -30,22 +30,13 @@ pub enum Role {
     Peer,
 }
 
-/// See the module's documentation.
+/// The TLS settings of a listener, and the stores that are in use.
 pub struct TlsContext {
     settings: TlsSettings,
-    client_auth: ClientAuth,
-    role: Role,
-    current: RwLock<Arc<Loaded>>,
+    current: RwLock<Arc<Stores>>,
     /// Handshake steps may use half of the processors.
     steps: Arc<Semaphore>,
     failed_handshakes: AtomicU64,
-}
-
-struct Loaded {
-    fingerprint: Vec<u8>,
-    credentials: Arc<Credentials>,
-    server: Arc<ServerConfig>,
-    client: Option<Arc<ClientConfig>>,
 }
 
 /// A connection after its handshake.
@@ -62,22 +53,6 @@ pub struct Established<R, W> {
     pub binding: Vec<u8>,
 }
 
-impl Loaded {
-    fn read(settings: &TlsSettings, client_auth: ClientAuth, role: Role) -> Result<Self, TlsError> {
-        // First, so that a file that changes during the load is loaded again.
-        let fingerprint = settings.fingerprint();
-        let credentials = settings.load()?;
-        let server = credentials.server_config(client_auth)?;
-        let client = (role == Role::Peer).then(|| credentials.client_config());
-        Ok(Self {
-            fingerprint,
-            server,
-            client: client.transpose()?,
-            credentials: Arc::new(credentials),
-        })
-    }
-}
-
 impl TlsContext {
     /// Reads the stores. Blocks on the file system.
     pub fn new(
@@ -86,37 +61,38 @@ impl TlsContext {
         role: Role,
     ) -> Result<Self, TlsError> {
         Ok(Self {
-            current: RwLock::new(Arc::new(Loaded::read(&settings, client_auth, role)?)),
+            current: RwLock::new(Arc::new(Stores::read(&settings, client_auth, role)?)),
             settings,
-            client_auth,
-            role,
             steps: Arc::new(Semaphore::new((chronik_io::processors() / 2).max(1))),
             failed_handshakes: AtomicU64::new(0),
         })
     }
 
-    /// Loads the stores again if a file has changed, and returns whether it did. After an error the
-    /// previous ones stay in use. `now` is in seconds since 1970. Blocks on the file system.
-    pub fn reload(&self, now: u64) -> Result<bool, TlsError> {
-        let current = self.loaded();
-        if self.settings.fingerprint() == current.fingerprint {
-            return Ok(false);
-        }
-        let next = Loaded::read(&self.settings, self.client_auth, self.role)?;
-        let leaf = next.credentials.chain().first();
-        let new_leaf = leaf.filter(|_| leaf != current.credentials.chain().first());
-        let new_leaf = new_leaf.and_then(|der| Certificate::parse(der));
-        if new_leaf.is_some_and(|new| !(new.not_before..=new.not_after).contains(&now)) {
-            let text = "the new certificate has expired or is not valid yet";
-            return Err(TlsError(text.to_owned()));
-        }
-        *self.current.write() = Arc::new(next);
-        Ok(true)
+    /// The settings that name the stores.
+    pub fn settings(&self) -> &TlsSettings {
+        &self.settings
+    }
+
+    /// The stores that are in use.
+    pub fn stores(&self) -> Arc<Stores> {
+        Arc::clone(&self.current.read())
+    }
+
+    /// The stores in use with one of them read again, for [`Self::replace`]; `None` if its files are
+    /// unchanged. Blocks on the file system.
+    pub fn read_changed(&self, kind: StoreKind) -> Result<Option<Arc<Stores>>, TlsError> {
+        let changed = self.stores().with_changed(&self.settings, kind)?;
+        Ok(changed.map(Arc::new))
+    }
+
+    /// Uses other stores for new connections.
+    pub fn replace(&self, stores: Arc<Stores>) {
+        *self.current.write() = stores;
     }
 
     /// The certificates that are in use.
     pub fn credentials(&self) -> Arc<Credentials> {
-        Arc::clone(&self.loaded().credentials)
+        Arc::clone(&self.stores().credentials)
     }
 
     /// The number of failed handshakes as a server, without connections that sent nothing.
@@ -130,10 +106,10 @@ impl TlsContext {
         R: AsyncRead + Unpin,
         W: AsyncWrite + Unpin,
     {
-        let loaded = self.loaded();
-        let end = UnbufferedServerConnection::new(Arc::clone(&loaded.server));
+        let stores = self.stores();
+        let end = UnbufferedServerConnection::new(Arc::clone(&stores.server));
         let engine = Engine::Server(Box::new(end.map_err(HandshakeError::Refused)?));
-        let own = loaded.credentials.chain().first();
+        let own = stores.chain().first();
         let established = self.establish(engine, own, read, write).await;
         if !matches!(established, Ok(_) | Err(HandshakeError::Closed)) {
             self.failed_handshakes.fetch_add(1, Ordering::Relaxed);
@@ -152,7 +128,7 @@ impl TlsContext {
         R: AsyncRead + Unpin,
         W: AsyncWrite + Unpin,
     {
-        let config = self.loaded().client.clone().expect("only a peer connects");
+        let config = self.stores().client.clone().expect("only a peer connects");
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| HandshakeError::Refused(rustls::Error::UnsupportedNameType))?;
         let end = UnbufferedClientConnection::new(config, name);
@@ -188,9 +164,5 @@ impl TlsContext {
             peer_subject,
             binding,
         })
-    }
-
-    fn loaded(&self) -> Arc<Loaded> {
-        Arc::clone(&self.current.read())
     }
 }

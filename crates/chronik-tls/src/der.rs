@@ -3,6 +3,8 @@
 //! ```text
 //! tag u8, length (one byte below 0x80, or 0x80 + n and n bytes), content
 //! ```
+//! It keeps the encoded form of what it reads, and accepts what the `der` crate refuses in real stores:
+//! object identifiers of any length, and every string type.
 //! Absent: BER's indefinite lengths, and tags of more than one byte.
 
 use crate::error::StoreError;
@@ -120,15 +122,4 @@ impl<'a> Der<'a> {
         }
         Ok(text)
     }
-}
-
-/// Encodes an element of fewer than 65,536 bytes.
-pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
-    let [.., high, low] = content.len().to_be_bytes();
-    let head: &[u8] = match content.len() {
-        ..0x80 => &[tag, low],
-        0x80..0x100 => &[tag, 0x81, low],
-        _ => &[tag, 0x82, high, low],
-    };
-    [head, content].concat()
 }

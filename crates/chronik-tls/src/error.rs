@@ -1,6 +1,8 @@
-//! Why TLS settings cannot be used.
+//! Why TLS settings cannot be used, and why a certificate is refused.
 
 use std::fmt;
+
+use rustls::CertificateError;
 
 /// A setting or file that cannot be used, and what to do about it. It never contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +27,21 @@ pub(crate) enum StoreError {
     Algorithm,
     /// A PEM key has OpenSSL's traditional encryption.
     TraditionalEncryption,
-    /// It is a JKS or JCEKS store.
-    Jks,
+    /// It is a JCEKS store.
+    Jceks,
+}
+
+/// Continues a sentence about a certificate with its fault.
+pub(crate) fn explain(error: &CertificateError) -> String {
+    use CertificateError as E;
+    match error {
+        E::UnknownIssuer | E::BadSignature => "is not signed by a CA in the trust store".to_owned(),
+        E::Expired | E::ExpiredContext { .. } => "has expired".to_owned(),
+        E::NotValidYet | E::NotValidYetContext { .. } => "is not valid yet".to_owned(),
+        E::NotValidForNameContext { expected, .. } => {
+            format!("does not name the host {}", expected.to_str())
+        }
+        E::Other(other) => format!("is not accepted: {other}"),
+        error => format!("is not accepted: {error}"),
+    }
 }

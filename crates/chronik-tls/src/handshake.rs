@@ -12,6 +12,7 @@ use rustls::{AlertDescription, CertificateError, Error};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 
+use crate::error::explain;
 use crate::session::{INCOMING_BYTES_MAX, Session};
 
 /// The time for a whole handshake.
@@ -61,8 +62,10 @@ impl fmt::Display for HandshakeError {
                 f.write_str("the peer presented no certificate, and ssl.client.auth is required")
             }
             Self::Refused(Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            )) => f.write_str("the peer's certificate is not signed by a CA in the trust store"),
+                error @ (CertificateError::UnknownIssuer
+                | CertificateError::BadSignature
+                | CertificateError::Other(_)),
+            )) => write!(f, "the peer's certificate {}", explain(error)),
             Self::Refused(Error::AlertReceived(
                 alert @ (AlertDescription::UnknownCA
                 | AlertDescription::BadCertificate

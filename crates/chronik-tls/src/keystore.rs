@@ -1,27 +1,26 @@
 //! The entries of a store, and the certificate chain that belongs to a private key.
 
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use crate::certificate::Certificate;
-use crate::der::{self, BIT_STRING, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
+use crate::der;
 use crate::error::StoreError;
-use crate::{pbe, pem, pkcs12};
+use crate::{jks, pbe, pem, pkcs12, private_key};
 
 /// The content of a store.
 #[derive(Default)]
 pub(crate) struct Entries {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) keys: Vec<Key>,
-    /// The positions of the certificates that a PKCS#12 store has only as part of a key's chain.
+    /// The positions of the certificates that a PKCS#12 or JKS store has only as part of a key's chain.
     pub(crate) issuers: Vec<usize>,
 }
 
 /// A private key in one of its encodings.
 pub(crate) enum Key {
     Pkcs8(Vec<u8>),
-    /// Encrypted PKCS#8.
+    /// Encrypted PKCS#8, which is also the form of a key in a JKS store.
     Encrypted(Vec<u8>),
     Pkcs1(Vec<u8>),
     Sec1(Vec<u8>),
@@ -42,7 +41,8 @@ impl Entries {
     pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Self> {
         let text = String::from_utf8_lossy(bytes);
         let entries = match bytes {
-            [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jks),
+            _ if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),
+            [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jceks),
             _ if text.contains(pem::BEGIN) => pem::read(&text),
             _ if Certificate::parse(bytes).is_some() => Ok(Self {
                 certificates: vec![bytes.to_vec().into()],
@@ -68,7 +68,7 @@ impl Entries {
 
     /// The first key that has a certificate, with that certificate and its issuers. Of several
     /// certificates for one key, the one that expires last is used.
-    pub(crate) fn into_certified_key(self, password: &str) -> Result<CertifiedKey, KeyError> {
+    pub(crate) fn certified_key(&self, password: &str) -> Result<CertifiedKey, KeyError> {
         let all = self.certificates.iter();
         let all: Vec<_> = all
             .filter_map(|der| Some((der, Certificate::parse(der)?)))
@@ -78,7 +78,7 @@ impl Entries {
             (_, true) => return Err(KeyError::NoCertificate),
             _ => KeyError::Mismatch,
         };
-        for key in self.keys {
+        for key in &self.keys {
             let key = match key.decrypt(password) {
                 Ok(key) => key,
                 Err(cause) => {
@@ -86,12 +86,9 @@ impl Entries {
                     continue;
                 }
             };
-            let matching = all.iter().filter_map(|entry| {
-                let completed = with_public_key(&key, entry.1.key);
-                let signer = any_supported_type(completed.as_ref().unwrap_or(&key)).ok()?;
-                let is_match = signer.public_key()?.as_ref() == entry.1.key_info;
-                is_match.then_some((*entry, signer))
-            });
+            let matching = all
+                .iter()
+                .filter_map(|entry| Some((*entry, private_key::signer(&key, &entry.1)?)));
             if let Some((leaf, signer)) = matching.max_by_key(|(entry, _)| entry.1.not_after) {
                 return Ok(CertifiedKey::new(chain(leaf, &all), signer));
             }
@@ -101,12 +98,12 @@ impl Entries {
 }
 
 impl Key {
-    fn decrypt(self, password: &str) -> der::Result<PrivateKeyDer<'static>> {
+    fn decrypt(&self, password: &str) -> der::Result<PrivateKeyDer<'static>> {
         Ok(match self {
-            Self::Pkcs8(der) => PrivateKeyDer::Pkcs8(der.into()),
-            Self::Encrypted(der) => PrivateKeyDer::Pkcs8(pbe::decrypt_key(&der, password)?.into()),
-            Self::Pkcs1(der) => PrivateKeyDer::Pkcs1(der.into()),
-            Self::Sec1(der) => PrivateKeyDer::Sec1(der.into()),
+            Self::Pkcs8(der) => PrivateKeyDer::Pkcs8(der.clone().into()),
+            Self::Encrypted(der) => PrivateKeyDer::Pkcs8(pbe::decrypt_key(der, password)?.into()),
+            Self::Pkcs1(der) => PrivateKeyDer::Pkcs1(der.clone().into()),
+            Self::Sec1(der) => PrivateKeyDer::Sec1(der.clone().into()),
         })
     }
 }
@@ -125,23 +122,4 @@ fn chain<'a>(leaf: Entry<'a>, all: &[Entry<'a>]) -> Vec<CertificateDer<'static>>
         next += 1;
     }
     chain.into_iter().map(|(der, _)| der.clone()).collect()
-}
-
-/// Java stores an EC key without its public key, which ring requires and verifies. `None` for other keys.
-fn with_public_key(key: &PrivateKeyDer<'_>, public: &[u8]) -> Option<PrivateKeyDer<'static>> {
-    let mut encoded = Der(key.secret_der());
-    if let PrivateKeyDer::Pkcs8(_) = key {
-        let mut info = encoded.sequence().ok()?;
-        info.take(INTEGER).and_then(|_| info.take(SEQUENCE)).ok()?;
-        encoded = info.enter(OCTET_STRING).ok()?;
-    }
-    let mut fields = encoded.sequence().ok()?;
-    let version = fields.element(INTEGER).ok()?.encoded;
-    let secret = fields.element(OCTET_STRING).ok()?.encoded;
-    let public = der::encode(
-        CONTEXT + 1,
-        &der::encode(BIT_STRING, &[&[0], public].concat()),
-    );
-    let complete = der::encode(SEQUENCE, &[version, secret, &public].concat());
-    Some(PrivateKeyDer::Sec1(complete.into()))
 }

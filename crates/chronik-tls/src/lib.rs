@@ -1,8 +1,8 @@
 //! TLS for nodes and clients: Kafka's `ssl.*` settings as rustls configurations, and a node's connections.
 //!
-//! Key stores and trust stores are PEM or PKCS#12, and their content decides which. No error and no
+//! Key stores and trust stores are PEM, PKCS#12 or JKS, and their content decides which. No error and no
 //! `Debug` output contains a key or a password.
-//! Absent: JKS stores, revocation lists and session resumption.
+//! Absent: JCEKS stores, revocation lists and session resumption.
 
 mod certificate;
 mod config;
@@ -11,12 +11,19 @@ mod der;
 mod distinguished_name;
 mod error;
 mod handshake;
+mod host_name;
+mod jks;
 mod keystore;
+mod path;
 mod pbe;
 mod pem;
 mod pkcs12;
+mod private_key;
+mod pss;
 mod session;
 mod settings;
+mod signature;
+mod stores;
 mod stream;
 mod verify;
 
@@ -27,5 +34,6 @@ pub use error::TlsError;
 pub use handshake::{HandshakeError, looks_like_tls};
 pub use rustls;
 pub use session::RECORD_BYTES;
-pub use settings::{Store, TlsSettings};
+pub use settings::{Store, StoreKind, TlsSettings};
+pub use stores::Stores;
 pub use stream::{CHUNK_BYTES, ReadHalf, TlsReader, TlsWriter, WriteHalf};

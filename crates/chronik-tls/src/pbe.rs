@@ -9,6 +9,7 @@ use ring::{digest, pbkdf2};
 
 use crate::der::{self, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::error::StoreError;
+use crate::jks;
 
 /// More iterations would keep a node from starting for minutes.
 const ITERATIONS_MAX: u32 = 10_000_000;
@@ -26,7 +27,11 @@ type Cipher = fn(&[u8], &[u8], &[u8]) -> der::Result<Vec<u8>>;
 /// The PKCS#8 key inside an EncryptedPrivateKeyInfo.
 pub(crate) fn decrypt_key(encrypted: &[u8], password: &str) -> der::Result<Vec<u8>> {
     let mut info = Der(encrypted).sequence()?;
-    decrypt(info.sequence()?, info.take(OCTET_STRING)?, password)
+    let (algorithm, data) = (info.sequence()?, info.take(OCTET_STRING)?);
+    match Der(algorithm.0).oid()?.as_str() {
+        jks::KEY_PROTECTOR => jks::decrypt_key(data, password),
+        _ => decrypt(algorithm, data, password),
+    }
 }
 
 /// Decrypts one DER sequence with the scheme that `algorithm` names.

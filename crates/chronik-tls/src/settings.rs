@@ -21,10 +21,24 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Where keys or certificates are.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Store {
-    /// A PEM or PKCS#12 file.
+    /// A PEM, PKCS#12 or JKS file.
     File(PathBuf),
     /// PEM text.
     Pem(String),
+}
+
+/// One of the two stores.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StoreKind {
+    /// The own certificate and its private key.
+    Key,
+    /// The trusted certificates.
+    Trust,
+}
+
+impl StoreKind {
+    /// Both, in the order of their values.
+    pub const ALL: [Self; 2] = [Self::Key, Self::Trust];
 }
 
 /// The TLS settings of a listener or a client. The default verifies a server with the system's roots.
@@ -94,10 +108,14 @@ impl TlsSettings {
         Credentials::new(self, self.load_identity()?, self.load_trusted()?)
     }
 
-    /// A digest of the files' contents, which changes when one of them does. Blocks on the file system.
-    pub fn fingerprint(&self) -> Vec<u8> {
+    /// A digest of a store's files, which changes when one of them does. Blocks on the file system.
+    pub fn digest(&self, kind: StoreKind) -> Vec<u8> {
+        let stores: &[_] = match kind {
+            StoreKind::Key => &[&self.keystore, &self.key],
+            StoreKind::Trust => &[&self.truststore],
+        };
         let mut digest = digest::Context::new(&digest::SHA256);
-        for store in [&self.keystore, &self.key, &self.truststore] {
+        for store in stores {
             if let Some(Store::File(path)) = store {
                 digest.update(&read_file(path).unwrap_or_default());
             }
@@ -105,7 +123,7 @@ impl TlsSettings {
         digest.finish().as_ref().to_vec()
     }
 
-    fn load_identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
+    pub(crate) fn load_identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
         let Some(store) = &self.keystore else {
             return match self.key {
                 Some(_) => Err(TlsError("a private key is set without its certificate; set ssl.keystore.location or ssl.keystore.certificate.chain".to_owned())),
@@ -120,7 +138,9 @@ impl TlsSettings {
                 .keys;
         }
         let password = self.key_password.as_deref().or(password);
-        let certified = entries.into_certified_key(password.unwrap_or_default());
+        let certified = with_password(password, |password| {
+            entries.certified_key(password.unwrap_or_default())
+        });
         let of_key = self.key.as_ref().unwrap_or(store);
         certified.map(Some).map_err(|error| {
             TlsError(match error {
@@ -131,13 +151,13 @@ impl TlsSettings {
                     of_key.explain(error, "ssl.key.password")
                 ),
                 KeyError::Mismatch => format!(
-                    "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384) or Ed25519"
+                    "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384, P-521) or Ed25519"
                 ),
             })
         })
     }
 
-    fn load_trusted(&self) -> Result<Option<Vec<CertificateDer<'static>>>, TlsError> {
+    pub(crate) fn load_trusted(&self) -> Result<Option<Vec<CertificateDer<'static>>>, TlsError> {
         let Some(store) = &self.truststore else {
             return Ok(None);
         };
@@ -168,7 +188,8 @@ impl Store {
             Self::File(path) => read_file(path).map_err(|error| failed(error.to_string()))?,
             Self::Pem(text) => text.clone().into_bytes(),
         };
-        Entries::read(&bytes, password).map_err(|error| failed(self.explain(error, setting)))
+        with_password(password, |password| Entries::read(&bytes, password))
+            .map_err(|error| failed(self.explain(error, setting)))
     }
 
     fn explain(&self, error: StoreError, password_setting: &str) -> String {
@@ -178,14 +199,14 @@ impl Store {
         };
         let shown = file.display();
         match error {
-            StoreError::Malformed => "it is neither valid PEM nor PKCS#12 in DER".to_owned(),
+            StoreError::Malformed => "it is incomplete, or not valid PEM, PKCS#12 or JKS".to_owned(),
             StoreError::Password => format!("the password is wrong or missing ({password_setting})"),
             StoreError::Algorithm => "its encryption is not supported; export it again with AES-256-CBC, PBKDF2 and an HMAC".to_owned(),
             StoreError::TraditionalEncryption => format!(
                 "OpenSSL's traditional key encryption is not supported; convert the key with `openssl pkcs8 -topk8 -in {shown} -out NEW_FILE`"
             ),
-            StoreError::Jks => format!(
-                "JKS stores are not supported; convert it with `keytool -importkeystore -srckeystore {shown} -destkeystore {} -deststoretype PKCS12`",
+            StoreError::Jceks => format!(
+                "JCEKS stores are not supported; convert it with `keytool -importkeystore -srckeystore {shown} -destkeystore {} -deststoretype PKCS12`",
                 file.with_extension("converted.p12").display()
             ),
         }
@@ -206,6 +227,21 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// Tries a password as it is, and then as Kafka reads it from a properties file: trimmed, and with one
+/// backslash for two. A variable that was written for Kafka's image has that form.
+fn with_password<T, E>(
+    password: Option<&str>,
+    open: impl Fn(Option<&str>) -> Result<T, E>,
+) -> Result<T, E> {
+    open(password).or_else(|error| {
+        let as_kafka = password.map(|text| text.trim().replace(r"\\", r"\"));
+        match as_kafka.as_deref() == password {
+            true => Err(error),
+            false => open(as_kafka.as_deref()).map_err(|_| error),
+        }
+    })
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

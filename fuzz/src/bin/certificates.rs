@@ -1,9 +1,12 @@
-//! X.509 certificates, which any peer can send, and PEM and PKCS#12 stores.
+//! X.509 certificates, which any peer can send, their paths and signatures, and PEM, PKCS#12 and JKS stores.
 //!
 //! The private modules of `chronik-tls` are included by path. Its test stores are the first corpus.
 
 #![no_main]
-#![allow(dead_code, reason = "only the parsers are fuzzed")]
+#![allow(
+    dead_code,
+    reason = "only the parsers and the path validation are fuzzed"
+)]
 
 #[path = "../../../crates/chronik-tls/src"]
 mod tls {
@@ -11,15 +14,23 @@ mod tls {
     pub(crate) mod der;
     pub(crate) mod distinguished_name;
     pub(crate) mod error;
+    pub(crate) mod jks;
     pub(crate) mod keystore;
+    pub(crate) mod path;
     pub(crate) mod pbe;
     pub(crate) mod pem;
     pub(crate) mod pkcs12;
+    pub(crate) mod private_key;
+    pub(crate) mod pss;
+    pub(crate) mod signature;
 }
 
-use self::certificate::Certificate;
+use self::certificate::{Certificate, Purpose};
 use self::keystore::Entries;
-use self::tls::{certificate, der, distinguished_name, error, keystore, pbe, pem, pkcs12};
+use self::tls::{
+    certificate, der, distinguished_name, error, jks, keystore, path, pbe, pem, pkcs12,
+    private_key, pss, signature,
+};
 
 /// The password of the test stores.
 const PASSWORD: &str = "store-secret";
@@ -30,10 +41,25 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         let Ok(entries) = Entries::read(input, password) else {
             continue;
         };
-        for der in &entries.certificates {
-            let certificate = Certificate::parse(der).expect("a store has only valid certificates");
-            let _ = (certificate.subject(), certificate.common_name());
+        let parse = |der| Certificate::parse(der).expect("a store has only valid certificates");
+        let all: Vec<_> = entries
+            .certificates
+            .iter()
+            .map(|der| parse(der.as_ref()))
+            .collect();
+        for one in &all {
+            let _ = (one.subject(), one.issuer(), one.common_name());
+            let _ = one.alternative_names();
         }
-        let _ = entries.into_certified_key(PASSWORD);
+        if let Some((leaf, issuers)) = all.split_first() {
+            let search = path::Search {
+                anchors: &all[all.len() - 1..],
+                intermediates: issuers,
+                purpose: Purpose::Client,
+                now: path::at(2_000_000_000),
+            };
+            let _ = search.validate(leaf);
+        }
+        let _ = entries.certified_key(PASSWORD);
     }
 });

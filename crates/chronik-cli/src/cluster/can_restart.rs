@@ -20,7 +20,8 @@ const POLL: Duration = Duration::from_millis(250);
 
 const HELP: &str = "\
 The answer is no if a partition would fall below min.insync.replicas, or the
-metadata quorum below a majority, or if there is no controller.
+metadata quorum below a majority, or if there is no controller. It is also no if
+the node has rejected a changed TLS file, or a certificate between nodes has expired.
 
 Exit codes: 0 yes; 1 no, or the cluster is unreachable.
 Example: chronik cluster can-restart 2 --wait 5m";

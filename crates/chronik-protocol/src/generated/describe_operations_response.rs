@@ -62,6 +62,8 @@ pub struct OperatedNode {
     pub out_of_sync_replicas: i32,
     pub restart_blockers: Vec<Str>,
     pub stall: Option<Str>,
+    /// v0+, tag 0
+    pub tls_faults: Vec<Str>,
 }
 
 impl Wire for OperatedNode {
@@ -82,7 +84,10 @@ impl Wire for OperatedNode {
         m.out_of_sync_replicas = d.read()?;
         m.restart_blockers = d.read()?;
         m.stall = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.tls_faults),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -100,7 +105,10 @@ impl Wire for OperatedNode {
         e.write(&self.out_of_sync_replicas)?;
         e.write(&self.restart_blockers)?;
         e.write(&self.stall)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if !self.tls_faults.is_empty() {
+            e.tagged(tags, 0, &self.tls_faults)?;
+        }
         Ok(())
     }
 }

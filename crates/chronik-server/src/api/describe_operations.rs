@@ -119,6 +119,7 @@ fn nodes(survey: &Survey, moves: &[DescribedMove]) -> Vec<OperatedNode> {
             out_of_sync_replicas: count(image.out_of_sync_replicas(node)),
             restart_blockers: blockers.into_iter().map(Str::from).collect(),
             stall: message(drain_stall(survey, node, moves)),
+            tls_faults: survey.tls_faults(node).into_iter().map(Str::from).collect(),
         }
     });
     described.collect()

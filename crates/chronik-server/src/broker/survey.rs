@@ -9,6 +9,7 @@ use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::Broker;
 use super::node_reports::{NodeReport, Scope, reports};
+use crate::security::tls::TlsStatus;
 
 /// A node that takes longer to report counts as down.
 const REPORT_MAX: Duration = Duration::from_secs(1);
@@ -16,6 +17,8 @@ const REPORT_MAX: Duration = Duration::from_secs(1);
 const BARRIER_MAX: Duration = Duration::from_secs(2);
 
 const NO_CONTROLLER: &str = "no controller confirms that the metadata is current";
+const EXPIRED: &str =
+    "has an expired certificate for other nodes, which a restarted node would refuse";
 
 pub(crate) struct Survey {
     pub(crate) image: Arc<MetadataImage>,
@@ -23,6 +26,7 @@ pub(crate) struct Survey {
     pub(crate) is_current: bool,
     pub(crate) voters: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, NodeReport>,
+    tls: BTreeMap<NodeId, TlsStatus>,
 }
 
 impl Survey {
@@ -30,8 +34,11 @@ impl Survey {
         let barrier = tokio::time::timeout(BARRIER_MAX, node.wait_for_read_barrier());
         let is_current = barrier.await.unwrap_or(false);
         let image = node.image();
+        let reports = node.node_reports(&image, scope, REPORT_MAX);
+        let (reports, tls) = tokio::join!(biased; reports, Box::pin(node.tls_statuses()));
         Self {
-            reports: node.node_reports(&image, scope, REPORT_MAX).await,
+            reports,
+            tls,
             voters: node
                 .quorum
                 .voters()
@@ -70,7 +77,23 @@ impl Survey {
         let is_up = |other| self.is_up(other);
         let mut blockers = self.image.restart_blockers(node, &self.voters, &is_up);
         blockers.extend((!self.is_current).then(|| NO_CONTROLLER.to_owned()));
+        if let Some(own) = self.tls.get(&node) {
+            blockers.extend(own.faults.iter().map(|why| format!("node {node} {why}")));
+            let unchecked = format!("node {node} is still checking its changed TLS files");
+            blockers.extend((!own.is_checked).then_some(unchecked));
+        }
+        let expired = self.tls.iter().filter(|(_, tls)| tls.has_expired);
+        blockers.extend(expired.map(|(other, _)| format!("node {other} {EXPIRED}")));
         blockers
+    }
+
+    /// What is wrong with a node's TLS files, each as the end of a sentence about the node.
+    pub(crate) fn tls_faults(&self, node: NodeId) -> Vec<&str> {
+        let faults = self.tls.get(&node).into_iter().flat_map(|tls| {
+            let rejected = tls.faults.iter().map(String::as_str);
+            rejected.chain(tls.has_expired.then_some(EXPIRED))
+        });
+        faults.collect()
     }
 
     /// Why the node does not count as caught up.

@@ -349,6 +349,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             let report = node_reports::answer(&services.replicas, &image, body);
             report.map_err(|error| error.to_string())
         }
+        Some(PeerApiKey::TlsReport) => Box::pin(services.broker.serve_tls_report(body)).await,
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
         Some(PeerApiKey::CheckPartitions) => services.broker.serve_check_partitions(body).await,
         Some(PeerApiKey::WriteMarkers) => services.broker.serve_write_markers(body).await,

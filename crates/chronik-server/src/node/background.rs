@@ -11,7 +11,7 @@ use crate::metadata::{lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
     alter_partition, credentials, liveness_probe, moves, partition_maintenance, repair, retention,
-    scrub, transaction_markers, vote_offer,
+    scrub, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -61,8 +61,8 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
     tasks.spawn("audit", async move {
         node.security.audit.report_dropped().await
     });
-    for watcher in broker.security.tls.watchers(&broker.env.clock) {
-        tasks.spawn("tls reload", watcher);
+    if !broker.security.tls.listeners().is_empty() {
+        tasks.spawn("tls reload", tls_renewal::run(Arc::clone(broker)));
     }
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("credentials", credentials::run(Arc::clone(broker)));

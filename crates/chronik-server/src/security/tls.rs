@@ -1,42 +1,78 @@
-//! TLS of a node's listeners: loads their stores, reloads changed files, and reports expiry.
+//! TLS of a node's listeners: loads their stores, and reports rejected files and expiry.
 //!
-//! Absent: connections, which `chronik-tls` encrypts.
+//! Absent: connections, which `chronik-tls` encrypts, and the decision about a changed file, which
+//! `tasks::tls_renewal` makes.
 
 mod principal_mapping;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chronik_io::sync::Mutex;
 use chronik_io::{Clock, task};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
-use chronik_tls::{Certificate, ClientAuth, Role, TlsContext, TlsSettings};
+use chronik_tls::{Certificate, ClientAuth, Role, StoreKind, TlsContext, TlsSettings};
 use chronik_types::Principal;
 use prometheus_client::metrics::MetricType;
+use tokio::sync::{Notify, watch};
 
 use self::principal_mapping::PrincipalMapping;
 use crate::telemetry::scrape::Scrape;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a report waits for the check of files that have just changed.
+const CHECK_MAX: Duration = Duration::from_millis(700);
 const DAY_SECONDS: u64 = 86_400;
 /// The expiry warning begins this long before, or in the last fifth of a shorter validity.
 const WARNING_SECONDS: u64 = 30 * DAY_SECONDS;
 
 /// The listeners that have TLS.
-pub(crate) struct NodeTls(Vec<Arc<TlsListener>>);
+pub(crate) struct NodeTls {
+    /// The internal listener comes first.
+    listeners: Vec<Arc<TlsListener>>,
+    /// The digests of all files when their latest complete check began.
+    checked: watch::Sender<Vec<u8>>,
+    is_check_wanted: Notify,
+}
 
 /// One of them.
 pub(crate) struct TlsListener {
-    name: String,
+    pub(crate) name: String,
     pub(crate) context: Arc<TlsContext>,
     mapping: PrincipalMapping,
-    /// Whether the files differ from what is in use, and cannot be loaded.
-    has_reload_failed: AtomicBool,
+    logged: Mutex<Logged>,
+}
+
+/// What the log says about a listener.
+#[derive(Default)]
+struct Logged {
+    /// Why its files, which differ from what is in use, are rejected.
+    rejections: Vec<String>,
+    /// The issuer of its certificate.
+    issuer: Option<String>,
+    /// When the next expiry warning is due, in seconds since 1970.
+    next_warning: u64,
+}
+
+/// What a node's TLS files mean for a restart.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct TlsStatus {
+    /// Why files are rejected, each as the end of a sentence about the node.
+    pub(crate) faults: Vec<String>,
+    /// Whether `faults` describes the files as they are now.
+    pub(crate) is_checked: bool,
+    /// Whether the certificate for other nodes has expired, so that no new connection with one succeeds.
+    pub(crate) has_expired: bool,
 }
 
 /// Checks that a node could load its TLS settings. Blocks on the file system.
 pub fn check_tls(config: &NodeConfig) -> Result<(), String> {
     NodeTls::load(config).map(drop)
+}
+
+/// The wall clock in seconds since 1970, the unit of a certificate's validity.
+pub(crate) fn unix_seconds(clock: &Clock) -> u64 {
+    u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0)
 }
 
 impl NodeTls {
@@ -55,12 +91,28 @@ impl NodeTls {
             let listener = TlsListener::load(config, name).map(Arc::new);
             listener.map_err(|why| format!("cannot set up TLS for the listener {name}: {why}"))
         });
-        listeners.collect::<Result<_, _>>().map(Self)
+        let mut listeners: Vec<_> = listeners.collect::<Result<_, _>>()?;
+        if let Some(internal) = listeners
+            .iter()
+            .position(|one| one.name == INTERNAL_LISTENER)
+        {
+            listeners.swap(0, internal);
+        }
+        Ok(Self {
+            listeners,
+            checked: watch::Sender::default(),
+            is_check_wanted: Notify::new(),
+        })
+    }
+
+    /// The internal listener comes first.
+    pub(crate) fn listeners(&self) -> &[Arc<TlsListener>] {
+        &self.listeners
     }
 
     /// `None` for a listener without TLS.
     pub(crate) fn listener(&self, name: &str) -> Option<Arc<TlsListener>> {
-        self.0
+        self.listeners
             .iter()
             .find(|listener| listener.name == name)
             .cloned()
@@ -72,16 +124,61 @@ impl NodeTls {
             .map(|listener| Arc::clone(&listener.context))
     }
 
-    /// One endless task per listener that reloads its files and warns of expiry.
-    pub(crate) fn watchers(&self, clock: &Clock) -> Vec<impl Future<Output = ()> + use<>> {
-        let listeners = self.0.iter().cloned();
-        listeners
-            .map(|listener| listener.watch(clock.clone()))
-            .collect()
+    /// The digests of all files as they are now.
+    pub(crate) async fn digests(&self) -> Vec<u8> {
+        let listeners = self.listeners.clone();
+        task::blocking(move || {
+            let settings = listeners.iter().map(|listener| listener.context.settings());
+            let digests = settings.flat_map(|one| StoreKind::ALL.map(|kind| one.digest(kind)));
+            digests.flatten().collect()
+        })
+        .await
+    }
+
+    /// Ends the check of the files with these digests, and waits until the next one is due.
+    pub(crate) async fn wait_for_next_check(&self, digests: Vec<u8>) {
+        self.checked.send_replace(digests);
+        // A timeout is the ordinary case.
+        let _ = tokio::time::timeout(RELOAD_INTERVAL, self.is_check_wanted.notified()).await;
+    }
+
+    /// Has changed files checked first: a script may ask for a restart right after it has replaced one.
+    pub(crate) async fn status(&self, clock: &Clock) -> TlsStatus {
+        let check = async {
+            let (digests, mut checked) = (self.digests().await, self.checked.subscribe());
+            while *checked.borrow_and_update() != digests {
+                self.is_check_wanted.notify_one();
+                checked.changed().await.expect("the sender is a field");
+            }
+        };
+        let is_checked = tokio::time::timeout(CHECK_MAX, check).await.is_ok();
+        let mut faults = Vec::new();
+        for listener in &self.listeners {
+            for why in &listener.logged.lock().rejections {
+                let fault =
+                    format!("has rejected a changed TLS file, which a restart would load ({why})");
+                if !faults.contains(&fault) {
+                    faults.push(fault);
+                }
+            }
+        }
+        let has_expired = self.context(INTERNAL_LISTENER).is_some_and(|context| {
+            let stores = context.stores();
+            let leaf = stores
+                .chain()
+                .first()
+                .and_then(|der| Certificate::parse(der));
+            leaf.is_some_and(|leaf| leaf.not_after() < unix_seconds(clock))
+        });
+        TlsStatus {
+            faults,
+            is_checked,
+            has_expired,
+        }
     }
 
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
-        if self.0.is_empty() {
+        if self.listeners.is_empty() {
             return;
         }
         let help = "Earliest expiry of a certificate in a listener's key store or trust store, in seconds since 1970.";
@@ -90,7 +187,7 @@ impl NodeTls {
             "tls_certificate_expiry_timestamp_seconds",
             help,
         );
-        for listener in &self.0 {
+        for listener in &self.listeners {
             let credentials = listener.context.credentials();
             for (store, certificates) in [
                 ("keystore", credentials.chain()),
@@ -104,16 +201,15 @@ impl NodeTls {
                 }
             }
         }
-        let help =
-            "1 while a listener's changed key store or trust store cannot be loaded, else 0.";
+        let help = "1 while a listener's changed key store or trust store is rejected, else 0.";
         let reloads = scrape.family(MetricType::Gauge, "tls_reload_failed", help);
-        for listener in &self.0 {
-            let has_failed = listener.has_reload_failed.load(Ordering::Relaxed);
+        for listener in &self.listeners {
+            let has_failed = !listener.logged.lock().rejections.is_empty();
             reloads.add(&[("listener", &listener.name)], u64::from(has_failed));
         }
         let help = "Failed TLS handshakes of accepted connections.";
         let failures = scrape.family(MetricType::Counter, "tls_handshake_failures", help);
-        for listener in &self.0 {
+        for listener in &self.listeners {
             failures.add(
                 &[("listener", &listener.name)],
                 listener.context.failed_handshakes(),
@@ -142,7 +238,7 @@ impl TlsListener {
             name: name.to_owned(),
             mapping: mapping.map_err(|why| format!("ssl.principal.mapping.rules: {why}"))?,
             context: Arc::new(context.map_err(|error| error.to_string())?),
-            has_reload_failed: AtomicBool::new(false),
+            logged: Mutex::default(),
         })
     }
 
@@ -153,29 +249,33 @@ impl TlsListener {
             .map(|name| Principal::user(&name))
     }
 
-    async fn watch(self: Arc<Self>, clock: Clock) {
-        let (listener, mut last_error, mut next_warning) = (&self.name, None, 0);
-        loop {
-            let now = u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0);
-            let context = Arc::clone(&self.context);
-            let reloaded = task::blocking(move || context.reload(now)).await;
-            self.has_reload_failed
-                .store(reloaded.is_err(), Ordering::Relaxed);
-            match &reloaded {
-                Ok(true) => {
-                    next_warning = 0;
-                    tracing::info!(event = "tls_reloaded", %listener, "reloaded the TLS key store and trust store");
-                }
-                Err(error) if last_error.as_ref() != Some(error) => {
-                    tracing::warn!(event = "tls_reload_failed", %listener, %error, "cannot load the changed TLS files; the previous ones stay in use");
-                }
-                Ok(false) | Err(_) => {}
-            }
-            last_error = reloaded.err();
-            if now >= next_warning && self.warn_of_expiry(now) {
-                next_warning = now + DAY_SECONDS;
-            }
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+    /// Takes the outcome for each store: whether it was replaced, or why it is rejected. Logs what is new.
+    pub(crate) fn record(&self, outcomes: [Result<bool, String>; 2], now: u64) {
+        let (listener, stores, mut logged) =
+            (&self.name, self.context.stores(), self.logged.lock());
+        if outcomes.contains(&Ok(true)) {
+            logged.next_warning = 0;
+            tracing::info!(event = "tls_reloaded", %listener, "reloaded a changed TLS key store or trust store");
+        }
+        let rejections: Vec<_> = outcomes.into_iter().filter_map(Result::err).collect();
+        for error in rejections
+            .iter()
+            .filter(|why| !logged.rejections.contains(why))
+        {
+            tracing::warn!(event = "tls_reload_failed", %listener, %error, "rejected a changed TLS file; its previous content stays in use, so correct it before a restart");
+        }
+        logged.rejections = rejections;
+        let leaf = stores
+            .chain()
+            .first()
+            .and_then(|der| Certificate::parse(der));
+        let issuer = leaf.map(|leaf| leaf.issuer()).unwrap_or_default();
+        let previous = logged.issuer.replace(issuer.clone());
+        if previous.is_some_and(|previous| previous != issuer) && listener != INTERNAL_LISTENER {
+            tracing::warn!(event = "tls_issuer_changed", %listener, %issuer, "the new certificate has another issuer; clients that do not trust it cannot connect");
+        }
+        if now >= logged.next_warning && self.warn_of_expiry(now) {
+            logged.next_warning = now + DAY_SECONDS;
         }
     }
 

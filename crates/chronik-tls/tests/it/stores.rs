@@ -29,7 +29,11 @@ fn subjects(settings: &TlsSettings) -> Result<Vec<String>, String> {
 }
 
 /// Runs a handshake in memory in which the server requires a client certificate.
-fn handshake(client: &TlsSettings, server: &TlsSettings, host: &'static str) -> Result<(), String> {
+pub(crate) fn handshake(
+    client: &TlsSettings,
+    server: &TlsSettings,
+    host: &'static str,
+) -> Result<(), String> {
     let client = ClientConnection::new(client.client_config().unwrap(), host.try_into().unwrap());
     let server = server.load().unwrap().server_config(ClientAuth::Required);
     let server = ServerConnection::new(server.unwrap());
@@ -69,6 +73,38 @@ fn the_stores_of_openssl_and_keytool_are_read() {
 }
 
 #[test]
+fn jks_stores_are_read_with_their_two_passwords() {
+    let mut both = settings("chains/node.jks", "", "trust.jks");
+    assert!(subjects(&both).unwrap_err().contains("(ssl.key.password)"));
+    both.key_password = Some("key-secret".to_owned());
+    let read = subjects(&both).unwrap();
+    assert_eq!(read, ["CN=localhost", "CN=upper", "CN=p256", "CN=root"]);
+    both.truststore_password = None;
+    assert_eq!(subjects(&both).unwrap(), read);
+    both.truststore_password = Some("wrong-secret".to_owned());
+    let error = subjects(&both).unwrap_err();
+    assert!(error.contains("(ssl.truststore.password)"), "{error}");
+
+    // Its imported CA and its own certificate are trusted, but not the issuer in the key's chain.
+    let trusted = subjects(&settings("", "", "chains/node.jks")).unwrap();
+    assert!(trusted.len() == 2 && !trusted.contains(&"CN=upper".to_owned()));
+}
+
+#[test]
+fn a_password_may_be_escaped_as_for_a_properties_file() {
+    let mut settings = settings("chains/p521.jks", "", "");
+    for (password, opens) in [
+        (r"störe\secret", true),
+        (r"störe\\secret", true),
+        ("störe\\secret\n", true),
+        ("störesecret", false),
+    ] {
+        settings.keystore_password = Some(password.to_owned());
+        assert_eq!(subjects(&settings).is_ok(), opens, "{password}");
+    }
+}
+
+#[test]
 fn pem_is_read_with_any_line_breaks_and_in_any_order() {
     let text = concat!(
         "\u{feff}",
@@ -94,7 +130,10 @@ fn a_store_that_cannot_be_used_is_refused_with_the_cause_and_without_secrets() {
         settings
     };
     for (settings, cause) in [
-        (settings("", "", "trust.jks"), "keytool -importkeystore"),
+        (
+            settings("", "", "chains/trust.jceks"),
+            "keytool -importkeystore",
+        ),
         (settings("node.pem", "", ""), "no private key"),
         (settings("node-key.pem", "", ""), "no certificate"),
         (
@@ -111,7 +150,7 @@ fn a_store_that_cannot_be_used_is_refused_with_the_cause_and_without_secrets() {
         ),
         (
             settings("generate.sh", "", ""),
-            "neither valid PEM nor PKCS#12",
+            "not valid PEM, PKCS#12 or JKS",
         ),
         (settings("missing.pem", "", ""), "No such file"),
         (

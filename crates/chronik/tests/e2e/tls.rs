@@ -1,5 +1,8 @@
 //! TLS on client listeners and on the HTTP listener, with the certificates of `chronik tls init`.
 
+mod renewal;
+mod variables;
+
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,6 +35,14 @@ pub(crate) fn init(dir: &Path, name: &str, more: &[&str]) -> PathBuf {
     let (code, said) = run(&[&["tls", "init", "--dir", pki.to_str().unwrap()], more].concat());
     assert_eq!(code, Some(0), "{said}");
     pki
+}
+
+/// Replaces a file in one step with the contents of others.
+pub(crate) fn replace(file: &Path, sources: &[PathBuf]) {
+    let contents = sources.iter().flat_map(|path| std::fs::read(path).unwrap());
+    let next = file.with_extension("next");
+    std::fs::write(&next, contents.collect::<Vec<_>>()).unwrap();
+    std::fs::rename(next, file).unwrap();
 }
 
 /// A store that openssl or keytool has written.
@@ -355,11 +366,14 @@ fn a_node_that_cannot_honour_its_tls_settings_does_not_start() {
         dir.path().join("data"),
         format!("ssl.keystore.location={}", sample("openssl.p12").display()),
     );
-    let jks = format!("ssl.keystore.location={}", sample("trust.jks").display());
+    let jceks = format!(
+        "ssl.keystore.location={}",
+        sample("chains/trust.jceks").display()
+    );
     let password = "ssl.keystore.password=store-secret";
     for (settings, cause) in [
         (&[][..], "chronik tls init"),
-        (&[&*jks], "keytool -importkeystore"),
+        (&[&*jceks], "keytool -importkeystore"),
         (
             &[&*store, "ssl.keystore.password=wrong-secret"],
             "password is wrong",

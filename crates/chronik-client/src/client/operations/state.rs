@@ -51,6 +51,8 @@ pub struct NodeState {
     pub restart_blockers: Vec<String>,
     /// Why its drain or removal does not proceed.
     pub stall: Option<String>,
+    /// What is wrong with its TLS files, each as the end of a sentence about the node.
+    pub tls_faults: Vec<String>,
 }
 
 /// How far a node is on its way out of the cluster.
@@ -113,6 +115,7 @@ impl NodeState {
             out_of_sync_replicas: count(node.out_of_sync_replicas),
             restart_blockers: blockers.map(ToString::to_string).collect(),
             stall: node.stall.map(|stall| stall.to_string()),
+            tls_faults: node.tls_faults.iter().map(ToString::to_string).collect(),
         }
     }
 

@@ -1,11 +1,11 @@
-//! TLS between nodes: switching it on by rolling restarts, and nodes that do not fit in.
+//! TLS between nodes: switching it on by rolling restarts, nodes that do not fit in, and renewals.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chronik_protocol::Codec;
 
-use super::{Cluster, Told};
-use crate::tls::{NODE, init};
+use super::{Cluster, Told, in_time, pause};
+use crate::tls::{NODE, init, replace};
 use crate::wire;
 
 const TOPIC: &str = "t";
@@ -55,4 +55,114 @@ async fn a_running_cluster_switches_to_tls_and_then_refuses_plaintext_and_foreig
         cluster.node(1).wait_for_line(on_the_others);
         cluster.node(3).wait_for_line("rejected");
     }
+}
+
+/// A node's key store and trust store.
+fn files(cluster: &Cluster, id: usize) -> [PathBuf; 2] {
+    ["keys", "trusted"].map(|name| cluster.dir.path().join(format!("{name}-{id}")))
+}
+
+/// Runs a `chronik cluster` command through node 2 until its output contains `text`; returns the exit code.
+async fn until_output(cluster: &Cluster, args: &[&str], text: &str) -> Option<i32> {
+    let printed = async {
+        loop {
+            match cluster.node(2).command(&[&["cluster"], args].concat()) {
+                (code, output) if output.contains(text) => break code,
+                _ => pause().await,
+            }
+        }
+    };
+    in_time(text, printed).await
+}
+
+/// Restarts a node once the cluster allows it, waits until all replicas are in sync, and writes a record.
+async fn restart_and_write(cluster: &mut Cluster, id: usize) {
+    let allowed = "can be restarted";
+    until_output(cluster, &["can-restart", &id.to_string()], allowed).await;
+    assert_eq!(cluster.take(id).terminate(), Some(0));
+    cluster.restart(id);
+    let whole = |told: &Told| told.in_sync(3);
+    let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
+    let (connection, records) = (
+        cluster.connect(leader).await,
+        wire::batch(Codec::None, b"v"),
+    );
+    let written = wire::produce(&connection, TOPIC, records).await;
+    assert_eq!(written.map(|(error, _)| error), Some(0));
+}
+
+/// Without client certificates only the node that connects verifies, so a node cannot learn from its
+/// own connections whether the others would accept it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_that_would_cut_off_a_node_is_rejected_and_the_ca_rotates_without_downtime() {
+    let mut cluster = Cluster::new();
+    let hosts = ["--host", "localhost,127.0.0.1", "--host", "elsewhere"];
+    let [old, new] = ["old", "new"].map(|name| init(cluster.dir.path(), name, &hosts));
+    let cas = [old.join("ca.pem"), new.join("ca.pem")];
+    for id in 1..=3 {
+        let [keys, trusted] = files(&cluster, id);
+        replace(&keys, &[old.join(NODE)]);
+        replace(&trusted, &cas[..1]);
+        let launcher = cluster.nodes.launcher_mut(id);
+        launcher.setting("chronik.internal.tls", "require");
+        launcher.setting("ssl.keystore.location", keys);
+        launcher.setting("ssl.truststore.location", trusted);
+    }
+    cluster.start_all();
+    wire::create_topic(&cluster.connect(1).await, TOPIC, &[]).await;
+
+    let [keys, trusted] = files(&cluster, 1);
+    for (key, trust, fault) in [
+        (
+            old.join("node-elsewhere.pem"),
+            &cas[..1],
+            "does not name the host 127.0.0.1",
+        ),
+        (
+            old.join(NODE),
+            &cas[1..],
+            "with the new trust store, the certificate of node 2 is not signed",
+        ),
+        (
+            new.join(NODE),
+            &cas[..],
+            "for node 2, the new certificate is not signed",
+        ),
+    ] {
+        replace(&keys, &[old.join(NODE)]);
+        replace(&trusted, &cas[..1]);
+        until_output(&cluster, &["can-restart", "1"], "can be restarted").await;
+        replace(&trusted, trust);
+        replace(&keys, &[key]);
+        let at_once = cluster.node(2).command(&["cluster", "can-restart", "1"]);
+        assert_eq!(at_once.0, Some(1), "{}", at_once.1);
+        for args in [&["can-restart", "1"][..], &["status"]] {
+            assert_eq!(until_output(&cluster, args, fault).await, Some(1));
+        }
+        assert!(
+            cluster
+                .node(1)
+                .wait_for_line(fault)
+                .contains("tls_reload_failed")
+        );
+        assert_eq!(cluster.node(1).metric("chronik_tls_reload_failed"), 1.0);
+    }
+    // Node 1 still presents its old certificate.
+    restart_and_write(&mut cluster, 3).await;
+
+    // The rejected certificate comes into use as soon as all nodes trust its CA.
+    for id in 2..=3 {
+        let [keys, trusted] = files(&cluster, id);
+        replace(&trusted, &cas);
+        replace(&keys, &[new.join(NODE)]);
+    }
+    restart_and_write(&mut cluster, 1).await;
+    for id in 1..=3 {
+        replace(&files(&cluster, id)[1], &cas[1..]);
+    }
+    restart_and_write(&mut cluster, 3).await;
+    let status = ["cluster", "status", "--wait-healthy", "60s"];
+    let (code, output) = cluster.node(2).command(&status);
+    assert_eq!(code, Some(0), "{output}");
 }

@@ -1,0 +1,165 @@
+//! Checks changed TLS files, and puts them to use only if that cuts off no node and no client.
+//!
+//! The trust store and the key store are decided apart and in this order, so that a new CA and a
+//! certificate from it may arrive together. For the internal listener the other brokers decide; this
+//! node's own stores stand in for a broker that does not respond.
+//! Absent: the trust stores of clients, which a node cannot know.
+
+use std::sync::Arc;
+
+use chronik_io::task;
+use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER};
+use chronik_tls::{StoreKind, Stores};
+
+use crate::broker::Broker;
+use crate::broker::tls_reports::Candidate;
+use crate::security::tls::{TlsListener, unix_seconds};
+
+const OTHER_CA: &str = "to replace the CA, first add the new one to the trust store of every node";
+
+/// Runs until the task is aborted.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let tls = &broker.security.tls;
+    loop {
+        let digests = tls.digests().await;
+        let mut internal_rejection = None;
+        for listener in tls.listeners() {
+            let trust = renew_trust_store(&broker, listener).await;
+            let key = renew_key_store(&broker, listener, internal_rejection.as_ref()).await;
+            if listener.name == INTERNAL_LISTENER {
+                internal_rejection = key.clone().err();
+            }
+            listener.record([trust, key], unix_seconds(&broker.env.clock));
+        }
+        tls.wait_for_next_check(digests).await;
+    }
+}
+
+/// Returns whether the store was replaced, or why the changed one is rejected.
+async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bool, String> {
+    let Some(next) = read_changed(listener, StoreKind::Trust).await? else {
+        return Ok(false);
+    };
+    if let Some(host) = internal_host(broker, listener) {
+        let (current, changed) = (listener.context.stores(), Arc::clone(&next));
+        let chain = current.chain().to_vec();
+        let verdicts = broker.verdicts(&Candidate { host, chain }).await;
+        let now = unix_seconds(&broker.env.clock);
+        task::blocking(move || {
+            for (node, verdict) in &verdicts {
+                let (whose, chain) = match verdict {
+                    Some(verdict) => (format!("node {node}"), &verdict.chain[..]),
+                    None => ("this node".to_owned(), current.chain()),
+                };
+                if let Err(why) = changed.check_peer(chain, None, now)
+                    && current.check_peer(chain, None, now).is_ok()
+                {
+                    return Err(format!("with the new trust store, the certificate of {whose} {why}; keep a CA until no node uses it"));
+                }
+            }
+            Ok(())
+        })
+        .await?;
+    }
+    listener.context.replace(next);
+    Ok(true)
+}
+
+/// Returns whether the store was replaced, or why the changed one is rejected.
+async fn renew_key_store(
+    broker: &Broker,
+    listener: &TlsListener,
+    internal_rejection: Option<&String>,
+) -> Result<bool, String> {
+    let Some(next) = read_changed(listener, StoreKind::Key).await? else {
+        return Ok(false);
+    };
+    let current = listener.context.stores();
+    if next.chain() != current.chain() {
+        // What is wrong for the other nodes is likely to be wrong for clients, so a shared key store
+        // follows the internal listener, which is checked first.
+        let internal = broker.security.tls.context(INTERNAL_LISTENER);
+        if let Some(internal) = internal.filter(|_| listener.name != INTERNAL_LISTENER)
+            && internal.settings().keystore == listener.context.settings().keystore
+            && internal.stores().chain() != next.chain()
+        {
+            return internal_rejection.cloned().map_or(Ok(false), Err);
+        }
+        let now = unix_seconds(&broker.env.clock);
+        let checked = next.check_succeeds(&current, &hosts(broker, listener), now);
+        checked.map_err(|why| format!("the new certificate {why}"))?;
+        if let Some(host) = internal_host(broker, listener) {
+            check_with_peers(broker, host, current, &next).await?;
+        }
+    }
+    listener.context.replace(next);
+    Ok(true)
+}
+
+async fn check_with_peers(
+    broker: &Broker,
+    host: String,
+    current: Arc<Stores>,
+    next: &Stores,
+) -> Result<(), String> {
+    let chain = next.chain().to_vec();
+    let candidate = Candidate { host, chain };
+    let verdicts = broker.verdicts(&candidate).await;
+    let refusal = |judge: &str, why: &str| match why.contains("trust store") {
+        true => format!("for {judge}, the new certificate {why}; {OTHER_CA}"),
+        false => format!("for {judge}, the new certificate {why}"),
+    };
+    for (node, verdict) in &verdicts {
+        if let Some(why) = verdict.as_ref().and_then(|one| one.objection.as_ref()) {
+            return Err(refusal(&format!("node {node}"), why));
+        }
+    }
+    if verdicts.iter().all(|(_, verdict)| verdict.is_some()) {
+        return Ok(());
+    }
+    // A fault that the certificate in use has too is no reason to keep that one.
+    let now = unix_seconds(&broker.env.clock);
+    task::blocking(move || {
+        let check = |chain| current.check_peer(chain, Some(&candidate.host), now);
+        match check(&candidate.chain[..]) {
+            Err(why) if check(current.chain()).is_ok() => Err(refusal("this node", &why)),
+            _ => Ok(()),
+        }
+    })
+    .await
+}
+
+async fn read_changed(
+    listener: &TlsListener,
+    kind: StoreKind,
+) -> Result<Option<Arc<Stores>>, String> {
+    let context = Arc::clone(&listener.context);
+    let changed = task::blocking(move || context.read_changed(kind)).await;
+    changed.map_err(|error| error.to_string())
+}
+
+/// The host at which other nodes reach a listener; `None` unless it is the open internal listener.
+fn internal_host(broker: &Broker, listener: &TlsListener) -> Option<String> {
+    let endpoint = broker.addresses.internal.as_ref()?;
+    (listener.name == INTERNAL_LISTENER).then(|| endpoint.host.clone())
+}
+
+/// The hosts that those who connect to a listener may expect in its certificate.
+fn hosts(broker: &Broker, listener: &TlsListener) -> Vec<String> {
+    if listener.name == INTERNAL_LISTENER {
+        let is_verified = !listener.context.settings().skip_host_name_check;
+        return Vec::from_iter(internal_host(broker, listener).filter(|_| is_verified));
+    }
+    // The registration has an advertised address that was changed at run time.
+    let (image, is_http) = (broker.image(), listener.name == HTTP_LISTENER);
+    let registration = image.broker(broker.config.node_id);
+    let advertised = broker.addresses.advertised.iter();
+    let advertised = advertised.filter(|endpoint| is_http || endpoint.name == listener.name);
+    let advertised = advertised.map(|endpoint| {
+        let registered = registration.and_then(|own| own.listener(&endpoint.name));
+        registered.map_or(&endpoint.host, |registered| &registered.host)
+    });
+    let http = broker.config.http.iter().filter(|_| is_http);
+    let hosts = advertised.chain(http.map(|endpoint| &endpoint.host));
+    hosts.cloned().collect()
+}

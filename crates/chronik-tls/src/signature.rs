@@ -1,0 +1,232 @@
+//! The signature algorithms of certificates and handshakes: ring's, and those that Java accepts and ring
+//! lacks: ECDSA with SHA-512 or on P-521, and RSASSA-PSS with any salt or with a key of its own type.
+//!
+//! Absent: SHA-1, SHA-224, SHA-3, RSA keys below 2,048 bits, DSA, Ed448 and other curves.
+
+use std::sync::LazyLock;
+
+use p256::ecdsa::signature::hazmat::PrehashVerifier as _;
+use ring::digest;
+use ring::signature::{self, RsaParameters, UnparsedPublicKey};
+use rustls::SignatureScheme;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{
+    AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
+};
+
+use crate::certificate::Certificate;
+use crate::der::Der;
+use crate::pss::{Pss, RSASSA_PSS};
+
+type Algorithm = &'static dyn SignatureVerificationAlgorithm;
+
+/// In TLS 1.3 a scheme means only its first algorithm, so P-521 comes first among those with SHA-512.
+static ECDSA: [Ecdsa; 5] = [
+    Ecdsa(Curve::P521, Hash::Sha512),
+    Ecdsa(Curve::P384, Hash::Sha512),
+    Ecdsa(Curve::P256, Hash::Sha512),
+    Ecdsa(Curve::P521, Hash::Sha384),
+    Ecdsa(Curve::P521, Hash::Sha256),
+];
+
+/// The schemes `rsa_pss_pss_*` of RFC 8446, for which rustls has no names.
+static PSS_KEY_SCHEMES: [(u16, &RsaParameters); 3] = [
+    (0x0809, &signature::RSA_PSS_2048_8192_SHA256),
+    (0x080a, &signature::RSA_PSS_2048_8192_SHA384),
+    (0x080b, &signature::RSA_PSS_2048_8192_SHA512),
+];
+
+/// ring's algorithms come first, so that a peer with a choice uses them.
+pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+    let ring = ring_provider().signature_verification_algorithms;
+    let added = || ECDSA.iter().map(|one| (one.1.scheme(), one as Algorithm));
+    let sha512: (_, &[Algorithm]) = (Hash::Sha512.scheme(), &[]);
+    let mapping = ring.mapping.iter().copied().chain([sha512]);
+    let mapping = mapping.map(|(scheme, algorithms)| {
+        let added = added().filter_map(|(own, one)| (own == scheme).then_some(one));
+        let all: Vec<Algorithm> = algorithms.iter().copied().chain(added).collect();
+        (scheme, &*all.leak())
+    });
+    let all = ring.all.iter().copied().chain(added().map(|(_, one)| one));
+    WebPkiSupportedAlgorithms {
+        all: all.collect::<Vec<_>>().leak(),
+        mapping: mapping.collect::<Vec<_>>().leak(),
+    }
+});
+
+/// ring's provider, with [`ALGORITHMS`].
+pub(crate) fn provider() -> CryptoProvider {
+    CryptoProvider {
+        signature_verification_algorithms: *ALGORITHMS,
+        ..ring_provider()
+    }
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange; see decision 0021"
+)]
+fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// The schemes with which a peer may sign a handshake, in the order of preference.
+pub(crate) fn schemes() -> Vec<SignatureScheme> {
+    let mut schemes = ALGORITHMS.supported_schemes();
+    schemes.extend(PSS_KEY_SCHEMES.map(|(code, _)| SignatureScheme::from(code)));
+    schemes
+}
+
+/// Whether the key of `signer` has signed a handshake message.
+pub(crate) fn has_signed_handshake(
+    signer: &Certificate<'_>,
+    scheme: SignatureScheme,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let mut schemes = PSS_KEY_SCHEMES.iter();
+    if let Some((_, parameters)) = schemes.find(|(code, _)| *code == u16::from(scheme)) {
+        let key = UnparsedPublicKey::new(*parameters, signer.key);
+        return has_pss_key(signer) && key.verify(message, signature).is_ok();
+    }
+    let of_scheme = ALGORITHMS.mapping.iter().filter(|(own, _)| *own == scheme);
+    let mut algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
+    algorithms.any(|one| {
+        *one.public_key_alg_id() == *signer.key_algorithm
+            && one.verify_signature(signer.key, message, signature).is_ok()
+    })
+}
+
+/// Whether the key of `issuer` has signed a certificate; `None` if the algorithm or the key is not supported.
+pub(crate) fn has_signed_certificate(
+    issuer: &Certificate<'_>,
+    certificate: &Certificate<'_>,
+) -> Option<bool> {
+    let (key, message, signature) = (issuer.key, certificate.signed, certificate.signature);
+    if has_short_key(issuer) {
+        return None;
+    }
+    if let Some(pss) = Pss::parse(certificate.signature_algorithm) {
+        return Some(has_rsa_key(issuer) && pss.verify(key, message, signature));
+    }
+    let is_of_key = |one: &&Algorithm| *one.public_key_alg_id() == *issuer.key_algorithm;
+    let is_named = |one: &&Algorithm| *one.signature_alg_id() == *certificate.signature_algorithm;
+    // Another CA of the same name may have another type of key, which is no unsupported algorithm.
+    ALGORITHMS.all.iter().find(is_of_key)?;
+    ALGORITHMS.all.iter().find(is_named)?;
+    let mut algorithms = ALGORITHMS.all.iter().filter(is_of_key).filter(is_named);
+    Some(algorithms.any(|one| one.verify_signature(key, message, signature).is_ok()))
+}
+
+/// Whether the key is an RSA key that is too short to have 2,048 bits.
+pub(crate) fn has_short_key(certificate: &Certificate<'_>) -> bool {
+    has_rsa_key(certificate) && certificate.key.len() < 2048 / 8
+}
+
+fn has_rsa_key(certificate: &Certificate<'_>) -> bool {
+    *certificate.key_algorithm == *alg_id::RSA_ENCRYPTION || has_pss_key(certificate)
+}
+
+/// Whether the key is an RSA key that may sign only with RSASSA-PSS.
+pub(crate) fn has_pss_key(certificate: &Certificate<'_>) -> bool {
+    let oid = Der(certificate.key_algorithm).oid();
+    oid.is_ok_and(|oid| oid == RSASSA_PSS)
+}
+
+/// A combination that RustCrypto verifies.
+#[derive(Debug)]
+struct Ecdsa(Curve, Hash);
+
+#[derive(Clone, Copy, Debug)]
+enum Curve {
+    P256,
+    P384,
+    P521,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Hash {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+impl Hash {
+    /// In TLS 1.2 a scheme names only the hash function, not the curve.
+    const fn scheme(self) -> SignatureScheme {
+        match self {
+            Self::Sha256 => SignatureScheme::ECDSA_NISTP256_SHA256,
+            Self::Sha384 => SignatureScheme::ECDSA_NISTP384_SHA384,
+            Self::Sha512 => SignatureScheme::ECDSA_NISTP521_SHA512,
+        }
+    }
+}
+
+impl Ecdsa {
+    fn verify(&self, key: &[u8], hash: &[u8], der: &[u8]) -> Result<(), p256::ecdsa::Error> {
+        match self.0 {
+            Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(hash, &p256::ecdsa::Signature::from_der(der)?),
+            Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(hash, &p384::ecdsa::Signature::from_der(der)?),
+            // The crate refuses a hash of less than half the field's 66 bytes. A leading zero keeps its value.
+            Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?.verify_prehash(
+                &[&[0], hash].concat(),
+                &p521::ecdsa::Signature::from_der(der)?,
+            ),
+        }
+    }
+}
+
+impl SignatureVerificationAlgorithm for Ecdsa {
+    fn verify_signature(
+        &self,
+        key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let function = match self.1 {
+            Hash::Sha256 => &digest::SHA256,
+            Hash::Sha384 => &digest::SHA384,
+            Hash::Sha512 => &digest::SHA512,
+        };
+        let hash = digest::digest(function, message);
+        let verified = self.verify(key, hash.as_ref(), signature);
+        verified.map_err(|_| InvalidSignature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        match self.0 {
+            Curve::P256 => alg_id::ECDSA_P256,
+            Curve::P384 => alg_id::ECDSA_P384,
+            Curve::P521 => alg_id::ECDSA_P521,
+        }
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        match self.1 {
+            Hash::Sha256 => alg_id::ECDSA_SHA256,
+            Hash::Sha384 => alg_id::ECDSA_SHA384,
+            Hash::Sha512 => alg_id::ECDSA_SHA512,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pem;
+
+    #[test]
+    fn a_pss_key_signs_a_handshake_only_with_its_own_scheme() {
+        // keytool's self-signature has the form of a handshake's.
+        let store = pem::read(include_str!("../tests/data/chains/keytool-pss.pem")).unwrap();
+        let own = Certificate::parse(&store.certificates[0]).unwrap();
+        let is_signed = |scheme: u16, message: &[u8]| {
+            has_signed_handshake(&own, scheme.into(), message, own.signature)
+        };
+        assert!(is_signed(0x0809, own.signed));
+        assert!(!is_signed(0x0809, b"another message"));
+        assert!(!is_signed(0x0804, own.signed) && !is_signed(0x080a, own.signed));
+    }
+}

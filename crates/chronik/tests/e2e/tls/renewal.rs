@@ -1,0 +1,84 @@
+//! Renewals that a single node rejects by itself, and an expired certificate between nodes.
+
+use std::time::{Duration, Instant};
+
+use super::*;
+
+/// Polls `/can-restart` until it has this reason.
+#[track_caller]
+fn until_blocked_by(node: &Node, reason: &str) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let page = node.get("/can-restart");
+        if page.contains(reason) {
+            return assert!(page.starts_with("HTTP/1.1 503"), "{page}");
+        }
+        assert!(Instant::now() < deadline, "{reason}: {page}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_must_keep_the_advertised_host_and_a_shared_one_the_internal_host() {
+    let dir = data_dir();
+    let hosts = [
+        "--host",
+        "localhost,127.0.0.1",
+        "--host",
+        "a,localhost",
+        "--host",
+        "b",
+    ];
+    let pki = init(dir.path(), "pki", &hosts);
+    let own = pki.join("own");
+    replace(&own, &[pki.join(NODE)]);
+    let settings = [
+        "listener.security.protocol.map=SHARED:SSL,OWN:SSL",
+        "advertised.listeners=SHARED://localhost:1,OWN://localhost:2",
+        "chronik.internal.listener=127.0.0.1:0",
+        "chronik.internal.tls=require",
+        &format!("listener.name.own.ssl.keystore.location={}", own.display()),
+    ];
+    let listeners = "SHARED://127.0.0.1:0,OWN://127.0.0.1:0";
+    let node = start(dir.path(), &pki, listeners, &settings);
+    let rejected = || {
+        let metric = |name| format!("chronik_tls_reload_failed{{listener=\"{name}\"}}");
+        ["chronik.internal", "SHARED", "OWN"].map(|name| node.metric(&metric(name)))
+    };
+
+    replace(&pki.join(NODE), &[pki.join("node-a.pem")]);
+    until_blocked_by(&node, "does not name the host 127.0.0.1");
+    replace(&own, &[pki.join("node-b.pem")]);
+    until_blocked_by(&node, "does not name the host localhost");
+    assert_eq!(rejected(), [1.0; 3]);
+    assert!(is_served(&address_of(&node, "OWN"), &client(&pki, None)).await);
+
+    std::fs::write(&own, &std::fs::read(pki.join("node-a.pem")).unwrap()[..300]).unwrap();
+    until_blocked_by(&node, "it is incomplete");
+    replace(&own, &[sample("node.pem"), sample("node-key.pem")]);
+    assert!(
+        node.wait_for_line("tls_issuer_changed")
+            .contains("CN=intermediate")
+    );
+    assert_eq!(rejected(), [1.0, 1.0, 0.0]);
+}
+
+#[test]
+fn an_expired_certificate_between_nodes_blocks_restarts() {
+    let dir = data_dir();
+    let pki = init(dir.path(), "pki", &[]);
+    let expired = ["expired-version-1.pem", "version-1-key.pem"].map(sample);
+    replace(&pki.join(NODE), &expired);
+    let node = start(
+        dir.path(),
+        &pki,
+        "127.0.0.1:0",
+        &["chronik.internal.tls=require"],
+    );
+    until_blocked_by(&node, "node 1 has an expired certificate");
+    let (code, status) = node.command(&["cluster", "status"]);
+    assert!(
+        code == Some(1) && status.contains("expired certificate"),
+        "{status}"
+    );
+}
