@@ -147,7 +147,7 @@ impl Probe {
             Err(HttpError::TimedOut(limit)) => {
                 format!("the node at {endpoint} did not respond within {limit:?}")
             }
-            Err(HttpError::NotHttp | HttpError::TooLarge) => {
+            Err(HttpError::NotHttp | HttpError::TooLarge | HttpError::Redirect(_)) => {
                 format!("{endpoint} is not the node's HTTP listener, or uses HTTPS (--tls-ca FILE)")
             }
         };
@@ -199,8 +199,11 @@ mod tests {
             (503, "recovering logs\n", false, "recovering logs"),
             (404, "", false, "HTTP status 404"),
         ] {
-            let body = body.into();
-            let summary = summarize(&Response { status, body });
+            let summary = summarize(&Response {
+                status,
+                body: body.into(),
+                location: None,
+            });
             assert_eq!(summary, (is_healthy, detail.to_owned()));
         }
     }

@@ -24,7 +24,7 @@ A flag takes precedence over its variable.
 | Variable | Description |
 |---|---|
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
-| `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN` | The password of `--sasl-username`, and an OAuth access token. |
+| `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN`, `CHRONIK_SASL_CLIENT_SECRET` | The password of `--sasl-username`, an OAuth access token, and the secret of `--sasl-client-id`. |
 | `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a PKCS#12 `--tls-ca`. |
 | `CHRONIK_NEW_PASSWORD` | The password for `chronik user create` and `set-password`. |
 | `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |

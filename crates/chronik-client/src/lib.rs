@@ -46,7 +46,9 @@ pub use producer::{
     Acks, Delivered, Delivery, Producer, ProducerOptions, ProducerRecord, SendError,
     partition_for_key,
 };
-pub use security::{Sasl, ScramMechanism, Secret, Security, SecurityError};
+pub use security::{
+    Sasl, ScramMechanism, Secret, Security, SecurityError, TokenError, TokenSource,
+};
 pub use transactional::{
     GroupMetadata, TransactionError, TransactionErrorKind, TransactionOptions,
     TransactionalProducer,

@@ -1,7 +1,7 @@
 //! How a connection is encrypted and authenticated.
 //!
 //! Passwords and tokens are [`Secret`]s, which have no `Display` and a `Debug` without their text.
-//! Absent: reading files and variables, which the caller does; Kerberos; fetching OAuth tokens.
+//! Absent: reading files and variables, and fetching OAuth tokens, which the caller does; Kerberos.
 
 mod error;
 pub(crate) mod scram;
@@ -10,6 +10,7 @@ pub(crate) mod tls;
 use std::fmt;
 use std::sync::Arc;
 
+use chronik_io::task::BoxFuture;
 use chronik_types::SecurityProtocol;
 
 pub use error::SecurityError;
@@ -46,7 +47,7 @@ impl fmt::Debug for Security {
 }
 
 /// A SASL mechanism with its credentials.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Sasl {
     /// PLAIN, which sends the password itself.
     Plain {
@@ -66,10 +67,10 @@ pub enum Sasl {
         /// Whether the credentials are those of a delegation token.
         is_delegation_token: bool,
     },
-    /// OAUTHBEARER. The session ends when the token expires.
+    /// OAUTHBEARER.
     OAuthBearer {
-        /// The access token.
-        token: Secret,
+        /// Supplies the access token of each login and re-authentication.
+        tokens: Arc<dyn TokenSource>,
     },
 }
 
@@ -89,6 +90,28 @@ impl Sasl {
             Self::Plain { user, .. } | Self::Scram { user, .. } => Some(user),
             Self::OAuthBearer { .. } => None,
         }
+    }
+}
+
+/// Where OAuth access tokens come from.
+pub trait TokenSource: fmt::Debug + Send + Sync {
+    /// The token for a login that begins now.
+    fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>>;
+}
+
+/// Why a [`TokenSource`] has no token.
+#[derive(Clone, Debug)]
+pub struct TokenError {
+    /// The cause, without a secret.
+    pub message: String,
+    /// Whether a later attempt may succeed.
+    pub is_retriable: bool,
+}
+
+/// One token for all logins.
+impl TokenSource for Secret {
+    fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
+        Box::pin(std::future::ready(Ok(self.clone())))
     }
 }
 

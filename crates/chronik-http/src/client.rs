@@ -22,6 +22,7 @@ use crate::error::{HttpError, from_hyper};
 use crate::url::Url;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
+const REDIRECTS_MAX: usize = 5;
 
 /// The settings of requests.
 #[derive(Clone)]
@@ -38,6 +39,8 @@ pub struct Response {
     pub status: u16,
     /// The body.
     pub body: Vec<u8>,
+    /// The `Location` header.
+    pub location: Option<String>,
 }
 
 /// Plaintext and TLS share one type, so that hyper's connection is compiled once.
@@ -51,6 +54,35 @@ impl Client {
     /// Sends a GET request.
     pub fn get<'a>(&'a self, url: &'a Url) -> Call<'a> {
         self.limited(self.send(url, head(Method::GET, url), String::new()))
+    }
+
+    /// Sends a GET request, and follows up to five redirects, but none from `https` to `http`.
+    pub fn get_following_redirects<'a>(&'a self, url: &'a Url) -> Call<'a> {
+        self.limited(Box::pin(async move {
+            let mut url = url.clone();
+            for _ in 0..=REDIRECTS_MAX {
+                let response = self.get(&url).await?;
+                if !matches!(response.status, 301..=303 | 307 | 308) {
+                    return Ok(response);
+                }
+                let next = response.location.and_then(|location| url.join(&location));
+                let next = next.ok_or(HttpError::Redirect("has no valid location"))?;
+                if url.is_https() && !next.is_https() {
+                    return Err(HttpError::Redirect("leads from HTTPS to HTTP"));
+                }
+                url = next;
+            }
+            Err(HttpError::Redirect("is one of more than five in a row"))
+        }))
+    }
+
+    /// Sends a POST request with an encoded form. It follows no redirect, so the value of its
+    /// `Authorization` header reaches no other server.
+    pub fn post_form<'a>(&'a self, url: &'a Url, authorization: &str, form: String) -> Call<'a> {
+        let head = head(Method::POST, url)
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.limited(self.send(url, head, form))
     }
 
     fn limited<'a>(&self, call: Call<'a>) -> Call<'a> {
@@ -129,6 +161,8 @@ async fn read(response: hyper::Response<Incoming>) -> Result<Response, HttpError
     }
     Ok(Response {
         status: head.status.as_u16(),
+        location: (head.headers.get(header::LOCATION))
+            .and_then(|value| Some(value.to_str().ok()?.to_owned())),
         body,
     })
 }

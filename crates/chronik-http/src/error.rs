@@ -15,6 +15,8 @@ pub enum HttpError {
     TimedOut(Duration),
     /// The body is larger than 1 MiB.
     TooLarge,
+    /// A redirect is not followed, for this reason.
+    Redirect(&'static str),
 }
 
 impl fmt::Display for HttpError {
@@ -24,6 +26,7 @@ impl fmt::Display for HttpError {
             Self::NotHttp => f.write_str("the response is missing or not valid HTTP"),
             Self::TimedOut(limit) => write!(f, "the request timed out after {limit:?}"),
             Self::TooLarge => f.write_str("the response is larger than 1 MiB"),
+            Self::Redirect(why) => write!(f, "the redirect {why}; use the final URL"),
         }
     }
 }

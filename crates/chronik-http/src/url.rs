@@ -36,6 +36,21 @@ impl Url {
         self.0.host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
+    /// The URL that a `Location` header means, which may be relative to this one. The server
+    /// resolves `..` segments.
+    pub(crate) fn join(&self, location: &str) -> Option<Self> {
+        let (scheme, authority, path) = (self.0.scheme_str()?, self.authority(), self.0.path());
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let first_segment = location.split(['/', '?', '#']).next().unwrap_or_default();
+        Self::parse(&match location.as_bytes() {
+            _ if first_segment.contains(':') => location.to_owned(),
+            [b'/', b'/', ..] => format!("{scheme}:{location}"),
+            [b'/', ..] => format!("{scheme}://{authority}{location}"),
+            [b'?', ..] => format!("{scheme}://{authority}{path}{location}"),
+            _ => format!("{scheme}://{authority}{directory}/{location}"),
+        })
+    }
+
     /// The value of the `Host` header.
     pub(crate) fn authority(&self) -> &str {
         self.0.authority().map_or("", |value| value.as_str())
@@ -71,6 +86,24 @@ mod tests {
             ("idp/keys", None),
         ] {
             assert_eq!(parts(Url::parse(text)).as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_location_may_be_relative() {
+        let base = Url::parse("https://idp:8443/a/b?c").unwrap();
+        for (location, expected) in [
+            ("http://other/keys", Some("other:80 /keys")),
+            ("//other/keys", Some("other:443 /keys")),
+            (
+                "/keys?next=https://x",
+                Some("idp:8443 /keys?next=https://x"),
+            ),
+            ("keys/", Some("idp:8443 /a/keys/")),
+            ("?d", Some("idp:8443 /a/b?d")),
+            ("file:///keys", None),
+        ] {
+            assert_eq!(parts(base.join(location)).as_deref(), expected);
         }
     }
 }

@@ -31,6 +31,11 @@ const HANDLERS: [&str; 4] = [
     "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
 ];
 
+/// Whether the text has the syntax of `sasl.jaas.config`.
+pub fn is_jaas_entry(text: &str) -> bool {
+    jaas::parse(text).is_ok()
+}
+
 /// A SASL mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mechanism {
@@ -105,7 +110,9 @@ pub struct OAuthConfig {
     pub jwks_url: String,
     /// From the `ssl.*` options of the login module, as in Kafka.
     pub tls: TlsSettings,
+    /// Empty only with `sasl.oauthbearer.allow.unverified.issuer`: any issuer is accepted.
     pub issuer: String,
+    /// Empty only with `sasl.oauthbearer.allow.unverified.audience`: any audience is accepted.
     pub audiences: Vec<String>,
     pub subject_claim: String,
     pub clock_skew_ms: i64,
@@ -305,12 +312,22 @@ impl<'a> Lookup<'a> {
             None => Err(self.invalid(name, "is required, because OAUTHBEARER is enabled")),
         };
         let tls = TlsSettings::from_properties(|name| options.get(name).map(String::as_str));
-        let audience = "sasl.oauthbearer.expected.audience";
+        // As in Kafka, an expected value is verified even if the check may be left out.
+        let expected = |claim: &str| {
+            let name = format!("sasl.oauthbearer.expected.{claim}");
+            let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
+            match required(&name) {
+                Err(_) if self.text(&waiver) == "true" => Ok(String::new()),
+                Err(_) => Err(self.invalid(&name, &format!("is required, because OAUTHBEARER is enabled; to accept any {claim}, set {waiver}=true"))),
+                value => value,
+            }
+        };
+        let audiences = self.list("sasl.oauthbearer.expected.audience");
         Ok(OAuthConfig {
             jwks_url: required("sasl.oauthbearer.jwks.endpoint.url")?,
             tls: tls.map_err(|error| self.invalid(JAAS, &error.to_string()))?,
-            issuer: required("sasl.oauthbearer.expected.issuer")?,
-            audiences: required(audience).map(|_| self.list(audience).map(Into::into).collect())?,
+            issuer: expected("issuer")?,
+            audiences: expected("audience").map(|_| audiences.map(Into::into).collect())?,
             subject_claim: required("sasl.oauthbearer.sub.claim.name")?,
             clock_skew_ms: self.number::<i64>("sasl.oauthbearer.clock.skew.seconds") * 1000,
             refresh: self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),

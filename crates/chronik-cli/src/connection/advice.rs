@@ -46,6 +46,9 @@ fn remedy(error: &SecurityError) -> &'static str {
         SecurityError::LoginRejected { user: None, .. } => {
             "check the token's expiry, issuer and audience"
         }
+        SecurityError::NoToken(_) => {
+            "check the token endpoint's URL and CA, and the client's id, secret and scope"
+        }
         SecurityError::InvalidServerSignature | SecurityError::Sasl(_) => {
             "check that the address belongs to your cluster"
         }

@@ -11,7 +11,7 @@ use super::secret;
 use super::settings::{self as s, Settings};
 
 /// Properties that are one setting each; of two for the same setting, the later counts.
-const SETTINGS: [(&str, &str); 23] = [
+const SETTINGS: [(&str, &str); 30] = [
     ("metadata.broker.list", s::BOOTSTRAP),
     ("bootstrap.servers", s::BOOTSTRAP),
     ("security.protocol", s::PROTOCOL),
@@ -19,6 +19,19 @@ const SETTINGS: [(&str, &str); 23] = [
     ("sasl.mechanism", s::MECHANISM),
     ("sasl.username", s::USERNAME),
     ("sasl.password", s::PASSWORD),
+    ("sasl.oauthbearer.client.id", s::CLIENT_ID),
+    ("sasl.oauthbearer.client.secret", s::CLIENT_SECRET),
+    (
+        "sasl.oauthbearer.client.credentials.client.id",
+        s::CLIENT_ID,
+    ),
+    (
+        "sasl.oauthbearer.client.credentials.client.secret",
+        s::CLIENT_SECRET,
+    ),
+    ("sasl.oauthbearer.scope", s::SCOPE),
+    ("https.ca.location", s::TOKEN_CA),
+    ("https.ca.pem", s::TOKEN_CA_PEM),
     ("ssl.ca.location", s::CA),
     ("ssl.ca.pem", s::CA_PEM),
     ("ssl.truststore.location", s::CA),
@@ -65,6 +78,7 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
             None | Some("") => {}
             // librdkafka's word for the system's certificate authorities.
             Some("probe") if name == s::CA => settings.set(s::TLS, "true"),
+            Some("probe") if name == s::TOKEN_CA => {}
             Some(value) => settings.set(name, value),
         }
     }
@@ -80,6 +94,11 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
     let token_url = get("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = token_url.strip_prefix("file:") {
         settings.set(s::TOKEN_FILE, path.strip_prefix("//").unwrap_or(path));
+    } else if !token_url.is_empty() {
+        settings.set(s::TOKEN_URL, token_url);
+    }
+    if let Some(is_on) = get("sasl.oauthbearer.header.urlencode") {
+        settings.set(s::URL_ENCODE, &is_on.to_lowercase());
     }
     if let Some(jaas) = get("sasl.jaas.config").filter(|jaas| !jaas.is_empty()) {
         apply_jaas(jaas, &mut settings)?;
@@ -104,6 +123,15 @@ fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
             "username" => settings.set(s::USERNAME, value),
             "password" => settings.set(s::PASSWORD, value),
             "tokenauth" => settings.set(s::DELEGATION, &value.to_lowercase()),
+            // As in Kafka, the properties take precedence over these three options.
+            "clientId" if settings.get(s::CLIENT_ID).is_none() => settings.set(s::CLIENT_ID, value),
+            "clientSecret" if settings.get(s::CLIENT_SECRET).is_none() => {
+                settings.set(s::CLIENT_SECRET, value)
+            }
+            "scope" if settings.get(s::SCOPE).is_none() => settings.set(s::SCOPE, value),
+            "ssl.truststore.location" => settings.set(s::TOKEN_CA, value),
+            "ssl.truststore.certificates" => settings.set(s::TOKEN_CA_PEM, value),
+            "ssl.truststore.password" => settings.set(s::TOKEN_CA_PASSWORD, value),
             _ => {}
         }
     }
@@ -177,6 +205,34 @@ mod tests {
         for settings in [java, librdkafka] {
             assert_eq!(settings.get(s::PASSWORD), Some("a;b= \"c'"));
             assert!(settings.is_on(s::ANY_HOST));
+        }
+    }
+
+    #[test]
+    fn client_credentials_have_three_spellings() {
+        let module = "sasl.jaas.config=a.OAuthBearerLoginModule required";
+        for text in [
+            format!("{module} clientId=app clientSecret=s scope=k ssl.truststore.location=ca;"),
+            format!(
+                "{module} clientId=old ssl.truststore.location=ca;\nsasl.oauthbearer.scope=k\n\
+                 sasl.oauthbearer.client.credentials.client.id=app\n\
+                 sasl.oauthbearer.client.credentials.client.secret=s"
+            ),
+            "sasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=s\n\
+             sasl.oauthbearer.scope=k\nhttps.ca.location=ca"
+                .to_owned(),
+        ] {
+            let settings =
+                parse(&format!("{text}\nsasl.oauthbearer.token.endpoint.url=u")).unwrap();
+            let names = [
+                s::TOKEN_URL,
+                s::CLIENT_ID,
+                s::CLIENT_SECRET,
+                s::SCOPE,
+                s::TOKEN_CA,
+            ];
+            let values = names.map(|name| settings.get(name).unwrap());
+            assert_eq!(values, ["u", "app", "s", "k", "ca"], "{text}");
         }
     }
 

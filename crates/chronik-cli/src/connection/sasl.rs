@@ -5,17 +5,19 @@ use chronik_client::{Sasl, ScramMechanism, Secret};
 use super::super::Failure;
 use super::super::load_test::usage;
 use super::super::output::printable;
-use super::secret;
 use super::settings::{
-    DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings, TOKEN, TOKEN_FILE, USERNAME,
+    CLIENT_ID, DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings, TOKEN_SOURCES,
+    USERNAME,
 };
+use super::{oauth, secret};
 
 const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER";
 
 pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
-    let default = match settings.get(TOKEN).or_else(|| settings.get(TOKEN_FILE)) {
-        Some(_) => "OAUTHBEARER",
-        None => ScramMechanism::Sha512.name(),
+    let is_client = settings.get(CLIENT_ID).is_some() && settings.get(USERNAME).is_none();
+    let default = match is_client || settings.has_any(&TOKEN_SOURCES) {
+        true => "OAUTHBEARER",
+        false => ScramMechanism::Sha512.name(),
     };
     let mechanism = settings.get(MECHANISM).unwrap_or(default).to_uppercase();
     let is_delegation_token = settings.is_on(DELEGATION);
@@ -37,14 +39,7 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
             "{mechanism} without TLS sends the secret unencrypted: pass --tls or --tls-ca FILE, or confirm with --security-protocol SASL_PLAINTEXT"
         ))),
         "PLAIN" => credentials(settings).map(|(user, password)| Sasl::Plain { user, password }),
-        "OAUTHBEARER" => match secret::from_settings(settings, TOKEN, TOKEN_FILE)? {
-            Some(token) => Ok(Sasl::OAuthBearer {
-                token: Secret::new(token.expose().trim()),
-            }),
-            None => Err(usage(
-                "OAUTHBEARER needs an access token, which this command does not fetch itself: pass --sasl-token-file FILE or set CHRONIK_SASL_TOKEN",
-            )),
-        },
+        "OAUTHBEARER" => oauth::tokens(settings).map(|tokens| Sasl::OAuthBearer { tokens }),
         "GSSAPI" => Err(usage(format!(
             "Kerberos (GSSAPI) is not supported: {MECHANISMS}"
         ))),

@@ -34,17 +34,31 @@ pub(crate) const PASSWORD: &str = "sasl-password";
 pub(super) const PASSWORD_FILE: &str = "sasl-password-file";
 pub(super) const TOKEN: &str = "sasl-token";
 pub(super) const TOKEN_FILE: &str = "sasl-token-file";
+pub(super) const TOKEN_URL: &str = "sasl-token-url";
+pub(super) const TOKEN_CA: &str = "sasl-token-ca";
+pub(super) const TOKEN_CA_PEM: &str = "sasl-token-ca-pem";
+pub(super) const TOKEN_CA_PASSWORD: &str = "sasl-token-ca-password";
+pub(super) const CLIENT_ID: &str = "sasl-client-id";
+pub(super) const CLIENT_SECRET: &str = "sasl-client-secret";
+pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
+pub(super) const SCOPE: &str = "sasl-scope";
+pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
 
 /// Two ways to give one thing: a file, or its content.
-const ALTERNATIVES: [[&str; 2]; 6] = [
+const ALTERNATIVES: [[&str; 2]; 8] = [
     [CA, CA_PEM],
     [CERT, CERT_PEM],
     [KEY, KEY_PEM],
     [KEY_PASSWORD_FILE, KEY_PASSWORD],
     [PASSWORD_FILE, PASSWORD],
     [TOKEN_FILE, TOKEN],
+    [TOKEN_CA, TOKEN_CA_PEM],
+    [CLIENT_SECRET_FILE, CLIENT_SECRET],
 ];
+
+/// The settings that each supply an OAuth token.
+pub(super) const TOKEN_SOURCES: [&str; 3] = [TOKEN, TOKEN_FILE, TOKEN_URL];
 
 enum Kind {
     /// A flag with a value, and the value's name.
@@ -58,13 +72,13 @@ enum Kind {
 /// Name, variable, kind and help of each setting but `--bootstrap` and those that only a
 /// client.properties has.
 #[rustfmt::skip]
-const TABLE: [(&str, &str, Kind, &str); 17] = [
+const TABLE: [(&str, &str, Kind, &str); 23] = [
     (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or librdkafka"),
     (PROTOCOL, "CHRONIK_SECURITY_PROTOCOL", Kind::Text("PROTOCOL"), "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL [default: as the TLS and SASL options imply]"),
     (TLS, "CHRONIK_TLS", Kind::Switch, "Use TLS; without --tls-ca, trust the system's certificate authorities"),
-    (CA, "CHRONIK_TLS_CA", Kind::File, "Use TLS and trust these certificate authorities, in PEM or PKCS#12"),
+    (CA, "CHRONIK_TLS_CA", Kind::File, "Use TLS and trust these certificate authorities, in PEM, PKCS#12 or JKS"),
     (CA_PASSWORD, "CHRONIK_TLS_CA_PASSWORD", Kind::Secret, ""),
-    (CERT, "CHRONIK_TLS_CERT", Kind::File, "Client certificate for mutual TLS: PEM, or a PKCS#12 key store"),
+    (CERT, "CHRONIK_TLS_CERT", Kind::File, "Client certificate for mutual TLS: PEM, or a PKCS#12 or JKS key store"),
     (KEY, "CHRONIK_TLS_KEY", Kind::File, "Private key of --tls-cert in PEM, if that file does not contain it"),
     (KEY_PASSWORD, "CHRONIK_TLS_KEY_PASSWORD", Kind::Secret, ""),
     (KEY_PASSWORD_FILE, "CHRONIK_TLS_KEY_PASSWORD_FILE", Kind::File, "File with the password of the private key or key store"),
@@ -74,7 +88,13 @@ const TABLE: [(&str, &str, Kind, &str); 17] = [
     (PASSWORD, "CHRONIK_SASL_PASSWORD", Kind::Secret, ""),
     (PASSWORD_FILE, "CHRONIK_SASL_PASSWORD_FILE", Kind::File, "File with the password of --sasl-username"),
     (TOKEN, "CHRONIK_SASL_TOKEN", Kind::Secret, ""),
-    (TOKEN_FILE, "CHRONIK_SASL_TOKEN_FILE", Kind::File, "Log in with the OAuth access token in this file"),
+    (TOKEN_FILE, "CHRONIK_SASL_TOKEN_FILE", Kind::File, "Log in with the OAuth access token in this file, which is read again for each login"),
+    (TOKEN_URL, "CHRONIK_SASL_TOKEN_URL", Kind::Text("URL"), "Log in with OAuth access tokens from this token endpoint, fetched with client credentials"),
+    (TOKEN_CA, "CHRONIK_SASL_TOKEN_CA", Kind::File, "Trust these certificate authorities for --sasl-token-url [default: the system's]"),
+    (CLIENT_ID, "CHRONIK_SASL_CLIENT_ID", Kind::Text("ID"), "OAuth client id for --sasl-token-url; the secret comes from --sasl-client-secret-file, CHRONIK_SASL_CLIENT_SECRET or a prompt"),
+    (CLIENT_SECRET, "CHRONIK_SASL_CLIENT_SECRET", Kind::Secret, ""),
+    (CLIENT_SECRET_FILE, "CHRONIK_SASL_CLIENT_SECRET_FILE", Kind::File, "File with the secret of --sasl-client-id"),
+    (SCOPE, "CHRONIK_SASL_SCOPE", Kind::Text("SCOPE"), "OAuth scope to request from --sasl-token-url"),
     (DELEGATION, "CHRONIK_SASL_DELEGATION_TOKEN", Kind::Switch, "The user name and password are the id and HMAC of a delegation token"),
 ];
 
@@ -149,7 +169,7 @@ impl Settings {
         self.0.retain(|name, _| !names.contains(&name.as_str()));
     }
 
-    fn has_any(&self, names: &[&str]) -> bool {
+    pub(super) fn has_any(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.0.contains_key(*name))
     }
 
@@ -175,7 +195,8 @@ impl Settings {
     fn extend(&self, protocol: SecurityProtocol) -> SecurityProtocol {
         let tls = [CA, CA_PEM, CERT, CERT_PEM, KEY, KEY_PEM];
         let has_tls = self.has_any(&tls) || self.is_on(TLS) || self.is_on(ANY_HOST);
-        let has_sasl = self.has_any(&[MECHANISM, USERNAME, PASSWORD_FILE, TOKEN, TOKEN_FILE]);
+        let has_sasl = self.has_any(&[MECHANISM, USERNAME, PASSWORD_FILE, CLIENT_ID])
+            || self.has_any(&TOKEN_SOURCES);
         match (
             has_tls || protocol.has_tls(),
             has_sasl || protocol.has_sasl(),
@@ -198,13 +219,23 @@ impl Settings {
             self.set(PROTOCOL, later.extend(protocol).name());
         }
         let user = later.get(USERNAME);
-        if user.is_some() && self.has_any(&[TOKEN, TOKEN_FILE]) {
-            self.remove(&[TOKEN, TOKEN_FILE, MECHANISM]);
+        if user.is_some() && self.has_any(&TOKEN_SOURCES) {
+            self.remove(&TOKEN_SOURCES);
+            self.remove(&[CLIENT_ID, CLIENT_SECRET, CLIENT_SECRET_FILE, MECHANISM]);
         }
         if user.is_some() && self.get(USERNAME).is_some_and(|own| Some(own) != user) {
             self.remove(&[PASSWORD, PASSWORD_FILE, DELEGATION]);
         }
-        if later.has_any(&[TOKEN, TOKEN_FILE]) {
+        let differs = |name| {
+            self.get(name)
+                .zip(later.get(name))
+                .is_some_and(|(a, b)| a != b)
+        };
+        if differs(TOKEN_URL) || differs(CLIENT_ID) {
+            self.remove(&[CLIENT_SECRET, CLIENT_SECRET_FILE]);
+        }
+        if later.has_any(&TOKEN_SOURCES) {
+            self.remove(&TOKEN_SOURCES);
             self.remove(&[USERNAME, MECHANISM]);
         }
         if later.has_any(&[CERT, CERT_PEM]) && self.has_any(&[CERT, CERT_PEM]) {
@@ -301,5 +332,21 @@ mod tests {
             layered(&[&admin, &[(PASSWORD_FILE, "f")]]).get(PASSWORD),
             None
         );
+    }
+
+    #[test]
+    fn a_client_secret_is_never_sent_to_another_endpoint_or_for_another_client() {
+        let client = [(TOKEN_URL, "a"), (CLIENT_ID, "app"), (CLIENT_SECRET, "s")];
+        for (later, secret) in [
+            ((TOKEN_URL, "a"), Some("s")),
+            ((SCOPE, "kafka"), Some("s")),
+            ((TOKEN_URL, "b"), None),
+            ((CLIENT_ID, "other"), None),
+        ] {
+            assert_eq!(layered(&[&client, &[later]]).get(CLIENT_SECRET), secret);
+        }
+        for later in [(USERNAME, "bob"), (TOKEN_FILE, "f")] {
+            assert_eq!(layered(&[&client, &[later]]).get(TOKEN_URL), None);
+        }
     }
 }

@@ -16,7 +16,7 @@ use chronik_types::ErrorCode;
 
 use super::{Shared, decode};
 use crate::security::scram;
-use crate::{ClientError, Sasl, SecurityError};
+use crate::{ClientError, Sasl, SecurityError, TokenError};
 
 const HANDSHAKE_VERSION: i16 = 1;
 /// Kafka refuses to re-authenticate a connection twice within a second.
@@ -32,9 +32,9 @@ pub(super) struct Session {
 impl Session {
     /// Logs in. Returns the lifetime of the session, if it has an end.
     pub(super) async fn log_in(&self) -> Result<Option<Duration>, ClientError> {
-        self.handshake().await?;
         let last = match &self.sasl {
             Sasl::Plain { user, password } => {
+                self.handshake().await?;
                 let message = format!("\0{user}\0{}", password.expose());
                 self.authenticate(message).await?
             }
@@ -44,6 +44,7 @@ impl Session {
                 password,
                 is_delegation_token,
             } => {
+                self.handshake().await?;
                 let nonce = scram::random_text();
                 let exchange = scram::Exchange::new(*mechanism, user, *is_delegation_token, nonce);
                 let challenge = self.authenticate(exchange.first()).await?;
@@ -54,7 +55,10 @@ impl Session {
                 verified.map_err(|error| self.shared.insecure(error))?;
                 last
             }
-            Sasl::OAuthBearer { token } => {
+            Sasl::OAuthBearer { tokens } => {
+                // Before the handshake, so that no request waits for the identity provider.
+                let token = tokens.token().await.map_err(|error| self.no_token(error))?;
+                self.handshake().await?;
                 let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.expose());
                 let last = self.authenticate(message).await?;
                 if !last.auth_bytes.is_empty() {
@@ -65,6 +69,7 @@ impl Session {
                 last
             }
         };
+        self.shared.release();
         let lifetime = u64::try_from(last.session_lifetime_ms).ok();
         Ok(lifetime.filter(|ms| *ms > 0).map(Duration::from_millis))
     }
@@ -73,7 +78,6 @@ impl Session {
     pub(super) async fn renew(self, mut lifetime: Duration) {
         loop {
             tokio::time::sleep((lifetime / 4 * 3).max(RENEWAL_INTERVAL_MIN)).await;
-            self.shared.hold();
             let next = match self.log_in().await {
                 Ok(next) => next,
                 // Requests that were sent before may have taken effect, which `Closed` expresses.
@@ -84,13 +88,14 @@ impl Session {
                         .close(format!("re-authentication failed: {error}"));
                 }
             };
-            self.shared.release();
             let Some(next) = next else { return };
             lifetime = next;
         }
     }
 
+    /// Begins an exchange, which holds back other requests until the login has succeeded.
     async fn handshake(&self) -> Result<(), ClientError> {
+        self.shared.hold();
         let mechanism = self.sasl.mechanism();
         let request = SaslHandshakeRequest {
             mechanism: mechanism.into(),
@@ -130,6 +135,13 @@ impl Session {
     ) -> Result<R::Response, ClientError> {
         let frame = self.shared.send(request, version).await?;
         decode::<R>(&self.shared.addr, version, &frame)
+    }
+
+    fn no_token(&self, error: TokenError) -> ClientError {
+        match error.is_retriable {
+            true => self.shared.closed(error.message),
+            false => self.shared.insecure(SecurityError::NoToken(error.message)),
+        }
     }
 
     fn rejected(&self, message: &str) -> ClientError {

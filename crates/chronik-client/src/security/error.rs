@@ -41,6 +41,8 @@ pub enum SecurityError {
         /// The broker's explanation.
         message: String,
     },
+    /// No OAuth token is available, for this reason.
+    NoToken(String),
     /// The broker did not prove that it has the user's SCRAM credential.
     InvalidServerSignature,
     /// The SASL exchange cannot continue, for this reason.
@@ -83,6 +85,7 @@ impl fmt::Display for SecurityError {
                 user.iter().try_for_each(|user| write!(f, " of {user}"))?;
                 write!(f, " was rejected ({message})")
             }
+            Self::NoToken(why) => f.write_str(why),
             Self::InvalidServerSignature => f.write_str(
                 "the broker's SCRAM signature is wrong, so it does not have this user's credential",
             ),

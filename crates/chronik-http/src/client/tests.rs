@@ -68,3 +68,19 @@ async fn another_protocol_a_large_body_and_silence_are_errors() {
     let response = impatient.get(&url).await;
     assert!(matches!(response, Err(HttpError::TimedOut(_))));
 }
+
+#[tokio::test]
+async fn up_to_five_redirects_are_followed_and_only_on_request() {
+    let redirects = |count| {
+        let statuses = [301, 302, 303, 307, 308].into_iter().cycle().take(count);
+        let moved = statuses.map(|status| format!("HTTP/1.1 {status} X\r\nLocation: /a\r\n\r\n"));
+        let last = "HTTP/1.1 200 OK\r\n\r\nkeys".to_owned();
+        serve(moved.chain([last]).collect())
+    };
+    let (one, five, six) = (redirects(1).await, redirects(5).await, redirects(6).await);
+    assert_eq!(CLIENT.get(&one).await.unwrap().status, 301);
+    let followed = CLIENT.get_following_redirects(&five).await;
+    assert_eq!(followed.unwrap().body, b"keys");
+    let endless = CLIENT.get_following_redirects(&six).await;
+    assert!(matches!(endless, Err(HttpError::Redirect(_))));
+}

@@ -103,6 +103,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Comma-separated audiences, one of which a token's aud claim must contain; required for OAUTHBEARER.",
     ),
     plain(
+        "sasl.oauthbearer.allow.unverified.issuer",
+        "false",
+        Kind::Bool,
+        "Whether sasl.oauthbearer.expected.issuer may be unset. A token with any iss claim, or none, is then accepted.",
+    ),
+    plain(
+        "sasl.oauthbearer.allow.unverified.audience",
+        "false",
+        Kind::Bool,
+        "Whether sasl.oauthbearer.expected.audience may be unset. A token with any aud claim, or none, is then accepted.",
+    ),
+    plain(
         "sasl.oauthbearer.sub.claim.name",
         "sub",
         Kind::Text,

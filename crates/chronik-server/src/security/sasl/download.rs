@@ -1,4 +1,4 @@
-//! Reads a small document from a file, or with an HTTP GET.
+//! Reads a small document from a file, or with an HTTP GET that follows redirects.
 //!
 //! An error names no URL, whose query may hold a secret.
 
@@ -21,16 +21,20 @@ pub(super) enum Location {
 }
 
 impl Location {
-    /// Blocks on the file system for the trust store of an `https` URL.
+    /// Blocks on the file system for the trust store.
     pub(super) fn new(url: &str, tls: &TlsSettings) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).into()));
         }
         let invalid = "the URL must begin with https://, http:// or file:, and name no user";
         let url = Url::parse(url).ok_or(invalid)?;
-        let tls = url.is_https().then(|| tls.client_config()).transpose();
+        let tls = match tls.client_config() {
+            Err(error) if url.is_https() => return Err(error.to_string()),
+            // An `http` URL needs it only after a redirect.
+            config => config.ok(),
+        };
         let client = Client {
-            tls: tls.map_err(|error| error.to_string())?,
+            tls,
             timeout: READ_MAX,
         };
         Ok(Self::Http(client, url))
@@ -44,7 +48,7 @@ impl Location {
                 let read = tokio::time::timeout(READ_MAX, read).await;
                 read.map_err(|_| "reading the file timed out")?
             }
-            Self::Http(client, url) => match client.get(url).await {
+            Self::Http(client, url) => match client.get_following_redirects(url).await {
                 Ok(response) if response.status == 200 => Ok(response.body),
                 Ok(response) => Err(format!(
                     "{}: HTTP status {}",

@@ -196,7 +196,7 @@ fn check_claims(
     config: &OAuthConfig,
     now: Timestamp,
 ) -> Result<Claims, TokenError> {
-    if claims["iss"].as_str() != Some(&config.issuer) {
+    if !config.issuer.is_empty() && claims["iss"].as_str() != Some(&config.issuer) {
         return Err(TokenError::Issuer);
     }
     let audiences = match &claims["aud"] {
@@ -204,7 +204,8 @@ fn check_claims(
         one => std::slice::from_ref(one),
     };
     let mut audiences = audiences.iter().filter_map(Value::as_str);
-    if !audiences.any(|audience| config.audiences.iter().any(|ours| ours == audience)) {
+    let is_expected = |audience: &str| config.audiences.iter().any(|ours| ours == audience);
+    if !config.audiences.is_empty() && !audiences.any(is_expected) {
         return Err(TokenError::Audience);
     }
     let millis = |seconds: &Value| {

@@ -1,5 +1,7 @@
 //! OAUTHBEARER with a JWKS in a file, and with a local JWKS server that fails and rotates its keys.
 
+mod provider;
+
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,10 +27,16 @@ fn jwks(id: u8) -> String {
 
 /// A token that is valid for an hour.
 fn token(key_id: u8, audience: &str) -> String {
-    let header = json!({"alg": "EdDSA", "kid": key_id.to_string()});
     let expiry = wire::recent() / 1000 + 3600;
-    let claims = json!({"iss": "idp", "aud": audience, "sub": "service", "exp": expiry});
-    let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+    sign(
+        key_id,
+        &json!({"iss": "idp", "aud": audience, "sub": "service", "exp": expiry}),
+    )
+}
+
+fn sign(key_id: u8, claims: &serde_json::Value) -> String {
+    let header = json!({"alg": "EdDSA", "kid": key_id.to_string()});
+    let signed = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = signed.join(".");
     let signature = URL_SAFE_NO_PAD.encode(key(key_id).sign(signed.as_bytes()));
     format!("{signed}.{signature}")

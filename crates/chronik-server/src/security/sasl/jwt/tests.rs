@@ -132,3 +132,26 @@ fn the_key_decides_the_algorithm_and_the_signature_must_be_its_own() {
         assert!(keys.verify(token, &config(), NOW).is_err(), "{token}");
     }
 }
+
+#[test]
+fn without_an_expected_audience_or_issuer_only_that_claim_is_unchecked() {
+    let provider = Provider::new();
+    let keys = provider.keys(&Value::Null);
+    let (mut any_audience, mut any_issuer) = (config(), config());
+    any_audience.audiences.clear();
+    any_issuer.issuer.clear();
+    for (config, claims, error) in [
+        (&any_audience, json!({"aud": null}), None),
+        (&any_audience, json!({"aud": "x"}), None),
+        (&any_audience, json!({"iss": "x"}), Some(TokenError::Issuer)),
+        (&any_issuer, json!({"iss": null}), None),
+        (
+            &any_issuer,
+            json!({"aud": null}),
+            Some(TokenError::Audience),
+        ),
+    ] {
+        let verified = keys.verify(&provider.sign(&Value::Null, &claims), config, NOW);
+        assert_eq!(verified.err(), error, "{claims}");
+    }
+}

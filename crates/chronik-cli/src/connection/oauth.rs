@@ -1,0 +1,76 @@
+//! Where the access tokens of an OAUTHBEARER login come from: a variable, a file that another program
+//! may renew, or a token endpoint.
+
+mod client_credentials;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_client::{Secret, TokenError, TokenSource};
+use chronik_io::sync::Mutex;
+use chronik_io::task::BoxFuture;
+
+use self::client_credentials::ClientCredentials;
+use super::super::Failure;
+use super::super::load_test::usage;
+use super::secret;
+use super::settings::{Settings, TOKEN, TOKEN_FILE, TOKEN_URL};
+
+pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failure> {
+    match [TOKEN_FILE, TOKEN, TOKEN_URL].map(|name| settings.get(name)) {
+        [Some(_), _, Some(_)] | [_, Some(_), Some(_)] => Err(usage(
+            "both a token and --sasl-token-url are given: use only one of them",
+        )),
+        [Some(path), ..] => Ok(Arc::new(TokenFile {
+            latest: Mutex::new(read(path)?),
+            path: path.to_owned(),
+        })),
+        [_, Some(token), _] => Ok(Arc::new(Secret::new(token.trim()))),
+        [.., Some(url)] => Ok(Arc::new(ClientCredentials::new(url, settings)?)),
+        [None, None, None] => Err(usage(
+            "OAUTHBEARER needs an access token: pass --sasl-token-url URL with --sasl-client-id ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
+        )),
+    }
+}
+
+#[derive(Debug)]
+struct TokenFile {
+    path: String,
+    /// Serves while the file is missing or empty, as it is when it is being replaced.
+    latest: Mutex<Secret>,
+}
+
+impl TokenSource for TokenFile {
+    fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
+        let mut latest = self.latest.lock();
+        // A pipe can be read only once.
+        if Path::new(&self.path).is_file()
+            && let Ok(token) = read(&self.path)
+        {
+            *latest = token;
+        }
+        Box::pin(std::future::ready(Ok(latest.clone())))
+    }
+}
+
+fn read(path: &str) -> Result<Secret, Failure> {
+    Ok(Secret::new(secret::from_file(path)?.expose().trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_file_is_read_for_each_login_and_an_empty_one_changes_nothing() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "first\n").unwrap();
+        let mut settings = Settings::default();
+        settings.set(TOKEN_FILE, file.path().to_str().unwrap());
+        let tokens = tokens(&settings).ok().unwrap();
+        for (content, expected) in [("", "first"), ("second\n", "second"), ("", "second")] {
+            std::fs::write(&file, content).unwrap();
+            assert_eq!(tokens.token().await.unwrap().expose(), expected);
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Fetches access tokens with the client credentials grant (RFC 6749, section 4.4).
+//!
+//! All connections of a command share one token. It is replaced after half of its lifetime, which is
+//! before a session re-authenticates, and serves until it expires if the endpoint fails meanwhile.
+//! Absent: client assertions, client certificates, SASL extensions and proxies.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use chronik_client::{Secret, TokenError, TokenSource};
+use chronik_http::{Client, Response, Url};
+use chronik_io::Clock;
+use chronik_io::task::BoxFuture;
+use chronik_tls::{Store, TlsSettings};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::Failure;
+use crate::connection::secret;
+use crate::connection::settings::{self as s, Settings};
+use crate::load_test::usage;
+use crate::output::{note, printable};
+
+/// Less than the time that a broker gives a new connection for its login.
+const FETCH_MAX: Duration = Duration::from_secs(8);
+/// The time after a failed fetch in which its result stands, so that connections do not flood the endpoint.
+const BACKOFF: Duration = Duration::from_secs(1);
+/// For a token that does not say when it expires.
+const LIFETIME_DEFAULT_SECONDS: u64 = 60;
+const LIFETIME_MAX_SECONDS: u64 = 86_400;
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+/// A token endpoint, a client's credentials for it, and the current token.
+pub(super) struct ClientCredentials {
+    client: Client,
+    url: Url,
+    authorization: Secret,
+    client_secret: Secret,
+    form: String,
+    /// Locked during a fetch, so that concurrent logins share it.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The latest token, and when it expires.
+    token: Option<(Secret, Instant)>,
+    /// Why the latest fetch failed.
+    failure: Option<TokenError>,
+    next_fetch: Option<Instant>,
+}
+
+impl ClientCredentials {
+    /// Prompts for the secret if the settings have none.
+    pub(super) fn new(url: &str, settings: &Settings) -> Result<Self, Failure> {
+        let invalid =
+            "the token endpoint's URL must begin with https:// or http://, and name no user";
+        let url = Url::parse(url).ok_or_else(|| usage(invalid))?;
+        let id = settings.get(s::CLIENT_ID);
+        let id = id.ok_or_else(|| usage("a token endpoint needs --sasl-client-id ID"))?;
+        let given = secret::from_settings(settings, s::CLIENT_SECRET, s::CLIENT_SECRET_FILE)?;
+        let client_secret = match given {
+            Some(secret) => Some(secret),
+            None => secret::prompt(&format!("Secret of the client {}: ", printable(id)))?,
+        };
+        let client_secret = client_secret.ok_or_else(|| {
+            usage(format!(
+                "no secret for the client {id}: pass --sasl-client-secret-file FILE or set CHRONIK_SASL_CLIENT_SECRET"
+            ))
+        })?;
+        let encode = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
+        // The RFC encodes both parts, which many providers do not expect; Kafka does so only on request.
+        let pair = match settings.is_on(s::URL_ENCODE) {
+            true => format!("{}:{}", encode(id), encode(client_secret.expose())),
+            false => format!("{id}:{}", client_secret.expose()),
+        };
+        let scope = settings.get(s::SCOPE);
+        let scope = scope.map_or_else(String::new, |scope| format!("&scope={}", encode(scope)));
+        Ok(Self {
+            client: client(&url, settings)?,
+            url,
+            authorization: Secret::new(&format!("Basic {}", STANDARD.encode(pair))),
+            client_secret,
+            form: format!("grant_type=client_credentials{scope}"),
+            state: Mutex::default(),
+        })
+    }
+
+    /// A new token and its lifetime.
+    async fn fetch(&self) -> Result<(Secret, Duration), TokenError> {
+        let (url, authorization) = (&self.url, self.authorization.expose());
+        let response = self.client.post_form(url, authorization, self.form.clone());
+        let (why, is_retriable) = match response.await {
+            Ok(response) if response.status == 200 => match read_token(&response.body) {
+                Some(token) => return Ok(token),
+                None => ("the response has no access_token".to_owned(), true),
+            },
+            Ok(response) => (
+                refusal(&response, &self.client_secret),
+                matches!(response.status, 408 | 429 | 500..),
+            ),
+            Err(error) => (error.to_string(), true),
+        };
+        Err(TokenError {
+            message: format!("no OAuth token from {} ({why})", url.address()),
+            is_retriable,
+        })
+    }
+}
+
+impl TokenSource for ClientCredentials {
+    fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
+        Box::pin(async move {
+            let mut state = self.state.lock().await;
+            let began = Instant::now();
+            if state.next_fetch.is_none_or(|next| next <= began) {
+                let fetched = self.fetch().await;
+                state.record(began, Instant::now(), fetched);
+            }
+            state.current(Instant::now())
+        })
+    }
+}
+
+/// Shows no secret.
+impl fmt::Debug for ClientCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClientCredentials for {}", self.url.address())
+    }
+}
+
+impl State {
+    fn record(
+        &mut self,
+        began: Instant,
+        now: Instant,
+        fetched: Result<(Secret, Duration), TokenError>,
+    ) {
+        match fetched {
+            Ok((token, lifetime)) => {
+                self.token = Some((token, began + lifetime));
+                (self.failure, self.next_fetch) = (None, Some(began + lifetime / 2));
+            }
+            Err(mut error) => {
+                // A command whose settings have never worked ends at once.
+                error.is_retriable &= self.token.is_some();
+                (self.failure, self.next_fetch) = (Some(error), Some(now + BACKOFF));
+            }
+        }
+    }
+
+    fn current(&self, now: Instant) -> Result<Secret, TokenError> {
+        match (&self.token, &self.failure) {
+            (Some((token, _)), None) => Ok(token.clone()),
+            (Some((token, expiry)), _) if now < *expiry => Ok(token.clone()),
+            (_, failure) => Err(failure.clone().expect("a fetch comes first")),
+        }
+    }
+}
+
+fn client(url: &Url, settings: &Settings) -> Result<Client, Failure> {
+    let host = url.host();
+    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if !url.is_https() && !is_local {
+        note(
+            "chronik: warning: the token endpoint does not use HTTPS, so the client's secret is sent unencrypted",
+        );
+    }
+    let text = |name| settings.get(name).map(str::to_owned);
+    let file = text(s::TOKEN_CA).map(|path| Store::File(path.into()));
+    let tls = TlsSettings {
+        truststore: file.or_else(|| text(s::TOKEN_CA_PEM).map(Store::Pem)),
+        truststore_password: text(s::TOKEN_CA_PASSWORD),
+        ..TlsSettings::default()
+    };
+    let tls = url.is_https().then(|| tls.client_config()).transpose();
+    Ok(Client {
+        tls: tls.map_err(|error| usage(format!("for the token endpoint, {error}")))?,
+        timeout: FETCH_MAX,
+    })
+}
+
+/// The lifetime is the shorter of `expires_in` and of what a JWT's `exp` leaves.
+fn read_token(body: &[u8]) -> Option<(Secret, Duration)> {
+    let response: Value = serde_json::from_slice(body).ok()?;
+    let token = response["access_token"].as_str();
+    let token =
+        token.filter(|token| !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic()))?;
+    // Some providers send the number as a string.
+    let stated = &response["expires_in"];
+    let stated = stated.as_u64().or_else(|| stated.as_str()?.parse().ok());
+    let seconds = stated.into_iter().chain(seconds_left(token)).min();
+    let seconds = seconds.unwrap_or(LIFETIME_DEFAULT_SECONDS);
+    let lifetime = Duration::from_secs(seconds.min(LIFETIME_MAX_SECONDS));
+    Some((Secret::new(token), lifetime))
+}
+
+/// `None` for an opaque token, and for one that this machine's clock takes for expired.
+fn seconds_left(jwt: &str) -> Option<u64> {
+    let claims = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
+    let expiry = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_i64()?;
+    let now = Clock::real().wall().as_millis() / 1000;
+    u64::try_from(expiry.checked_sub(now)?).ok()
+}
+
+/// The status and the provider's explanation, unless that repeats the secret.
+fn refusal(response: &Response, secret: &Secret) -> String {
+    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let mut text = format!("HTTP status {}", response.status);
+    for field in ["error", "error_description"] {
+        if let Some(part) = body[field]
+            .as_str()
+            .filter(|part| !part.contains(secret.expose()))
+        {
+            let part: String = part.chars().take(200).collect();
+            text += &format!(", {}", printable(&part));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_outlives_failed_fetches_until_it_expires() {
+        let (start, mut state) = (Instant::now(), State::default());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let down = Err(TokenError {
+            message: "down".to_owned(),
+            is_retriable: true,
+        });
+        state.record(at(0), at(0), down.clone());
+        assert!(!state.current(at(0)).unwrap_err().is_retriable);
+
+        state.record(
+            at(2),
+            at(3),
+            Ok((Secret::new("t"), Duration::from_secs(60))),
+        );
+        assert_eq!(state.next_fetch, Some(at(32)));
+        state.record(at(40), at(48), down);
+        assert_eq!(state.next_fetch, Some(at(49)));
+        assert_eq!(state.current(at(61)).unwrap().expose(), "t");
+        assert!(state.current(at(62)).unwrap_err().is_retriable);
+    }
+
+    #[test]
+    fn a_response_needs_a_token_and_may_state_its_lifetime() {
+        for (body, seconds) in [
+            (r#"{"access_token":"t","expires_in":300}"#, Some(300)),
+            (r#"{"access_token":"t","expires_in":"300"}"#, Some(300)),
+            (r#"{"access_token":"t"}"#, Some(60)),
+            // The claims are {"exp":9999999999}.
+            (
+                r#"{"access_token":"h.eyJleHAiOjk5OTk5OTk5OTl9.s"}"#,
+                Some(86_400),
+            ),
+            (r#"{"access_token":"t\u0001"}"#, None),
+            (r#"{"access_token":""}"#, None),
+            ("<html>", None),
+        ] {
+            let lifetime = read_token(body.as_bytes()).map(|(_, lifetime)| lifetime.as_secs());
+            assert_eq!(lifetime, seconds, "{body}");
+        }
+    }
+}
