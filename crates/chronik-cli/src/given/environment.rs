@@ -3,6 +3,9 @@
 //! A variable that names no setting never stops a node: Kubernetes injects some for every Service.
 //! Warnings name variables and never repeat their values.
 
+mod escapes;
+mod image;
+
 use std::ffi::OsString;
 
 use chronik_settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
@@ -18,7 +21,7 @@ pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     warnings: &mut Vec<String>,
 ) -> Result<Given, String> {
-    let mut variables: Vec<_> = variables.into_iter().collect();
+    let mut variables = image::rewrite(variables.into_iter().collect(), warnings);
     variables.sort();
     let (mut given, mut unused) = (Vec::new(), Vec::new());
     for (variable, value) in variables {

@@ -14,7 +14,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
             continue;
         }
         let mut logical = line.to_owned();
-        while logical.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
+        while continues(&logical) {
             logical.pop();
             logical += lines.next().unwrap_or_default();
         }
@@ -24,6 +24,30 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
         given.insert(unescape(name), unescape(rest).trim().to_owned());
     }
     given
+}
+
+/// One value as [`parse`] reads it, except that a line break without a backslash stays in it.
+pub(crate) fn parse_value(text: &str) -> String {
+    let (mut joined, mut is_continued) = (String::new(), false);
+    for line in text.lines() {
+        joined += if is_continued {
+            line.trim_start()
+        } else {
+            line
+        };
+        is_continued = continues(line);
+        if is_continued {
+            joined.pop();
+        } else {
+            joined.push('\n');
+        }
+    }
+    unescape(&joined).trim().to_owned()
+}
+
+/// Whether a line ends with a backslash that is not escaped itself.
+pub(crate) fn continues(line: &str) -> bool {
+    line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1
 }
 
 /// Refuses a PEM value whose lines are not continued. Its lines would be reported as unknown names,
