@@ -149,6 +149,7 @@ pub(crate) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
 pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
     let mut given = read_file(path)?.given;
     given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
+    environment::add_image_stores(&mut given, &mut Vec::new());
     given.sort_by_key(|(.., source)| *source);
     let values = given.into_iter().map(|(name, value, _)| (name, value));
     Ok(values.collect_btree())
@@ -176,6 +177,7 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
     }
     given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
     given.extend(flags);
+    environment::add_image_stores(&mut given, &mut remarks);
     ordinal::apply(&mut given, &chronik_io::host_name()).map_err(invalid)?;
     let translation = Translation {
         given,

@@ -41,6 +41,7 @@ pub struct Certificate<'a> {
     /// The most intermediates that may follow this CA in a path.
     path_length_max: Option<u32>,
     alternative_names: Option<&'a [u8]>,
+    authority_key_identifier: &'a [u8],
     key_usage: Option<&'a [u8]>,
     extended_key_usage: Option<&'a [u8]>,
     pub(crate) has_name_constraints: bool,
@@ -61,6 +62,11 @@ impl<'a> Certificate<'a> {
     /// The issuer, in the same form; empty if it is malformed.
     pub fn issuer(&self) -> String {
         distinguished_name::format(self.issuer).unwrap_or_default()
+    }
+
+    /// The encoded extension that tells two issuers of one name apart; empty without it.
+    pub fn authority_key_identifier(&self) -> &'a [u8] {
+        self.authority_key_identifier
     }
 
     /// The subject's common name.
@@ -139,6 +145,7 @@ impl<'a> Certificate<'a> {
             is_ca: false,
             path_length_max: None,
             alternative_names: None,
+            authority_key_identifier: &[],
             key_usage: None,
             extended_key_usage: None,
             has_name_constraints: false,
@@ -169,9 +176,10 @@ impl<'a> Certificate<'a> {
                     self.path_length_max = fields.number().ok();
                 }
                 "2.5.29.30" => self.has_name_constraints = true,
+                "2.5.29.35" => self.authority_key_identifier = value,
                 "2.5.29.37" => self.extended_key_usage = Some(value),
                 // Key identifiers, CRL locations and policies restrict nothing that is checked here.
-                "2.5.29.14" | "2.5.29.31" | "2.5.29.32" | "2.5.29.35" => {}
+                "2.5.29.14" | "2.5.29.31" | "2.5.29.32" => {}
                 _ => self.has_unknown_critical_extension |= is_critical,
             }
         }

@@ -108,6 +108,12 @@ impl TlsSettings {
         Credentials::new(self, self.load_identity()?, self.load_trusted()?)
     }
 
+    /// Whether both name the same certificate and private key.
+    pub fn has_key_of(&self, other: &Self) -> bool {
+        (&self.keystore, &self.key, &self.key_password)
+            == (&other.keystore, &other.key, &other.key_password)
+    }
+
     /// A digest of a store's files, which changes when one of them does. Blocks on the file system.
     pub fn digest(&self, kind: StoreKind) -> Vec<u8> {
         let stores: &[_] = match kind {

@@ -81,6 +81,18 @@ impl Stores {
         self.credentials.chain()
     }
 
+    /// Whether the own certificate has expired, or an intermediate of which no store has a newer one.
+    /// `now` is in seconds since 1970.
+    pub fn has_expired(&self, now: u64) -> bool {
+        let (chain, trusted) = (parse(self.chain()), parse(self.credentials.trusted()));
+        let is_current = |subject: &[u8]| {
+            let mut all = chain.iter().chain(&trusted);
+            all.any(|one| one.subject == subject && one.not_after >= now)
+        };
+        let mut intermediates = chain[1..].iter().filter(|one| one.subject != one.issuer);
+        chain[0].not_after < now || intermediates.any(|one| !is_current(one.subject))
+    }
+
     /// Checks another node's chain as handshakes in both directions would; without `host`, for any
     /// host. The error continues a sentence about the certificate. `now` is in seconds since 1970.
     /// Blocks on the file system if there is no trust store.

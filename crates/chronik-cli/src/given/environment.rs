@@ -10,6 +10,7 @@ use std::ffi::OsString;
 
 use chronik_settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
 
+pub(super) use self::image::add_image_stores;
 use super::super::connection;
 use super::{Given, kafka};
 

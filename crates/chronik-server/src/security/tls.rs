@@ -33,6 +33,8 @@ pub(crate) struct NodeTls {
     /// The digests of all files when their latest complete check began.
     checked: watch::Sender<Vec<u8>>,
     is_check_wanted: Notify,
+    /// Whether `chronik.internal.tls` is `connect` or `require`.
+    pub(crate) connects_with_tls: bool,
 }
 
 /// One of them.
@@ -48,8 +50,8 @@ pub(crate) struct TlsListener {
 struct Logged {
     /// Why its files, which differ from what is in use, are rejected.
     rejections: Vec<String>,
-    /// The issuer of its certificate.
-    issuer: Option<String>,
+    /// The name and the key identifier of its certificate's issuer.
+    issuer: Option<(String, Vec<u8>)>,
     /// When the next expiry warning is due, in seconds since 1970.
     next_warning: u64,
 }
@@ -102,6 +104,7 @@ impl NodeTls {
             listeners,
             checked: watch::Sender::default(),
             is_check_wanted: Notify::new(),
+            connects_with_tls: config.internal_tls >= InternalTls::Connect,
         })
     }
 
@@ -162,14 +165,11 @@ impl NodeTls {
                 }
             }
         }
-        let has_expired = self.context(INTERNAL_LISTENER).is_some_and(|context| {
-            let stores = context.stores();
-            let leaf = stores
-                .chain()
-                .first()
-                .and_then(|der| Certificate::parse(der));
-            leaf.is_some_and(|leaf| leaf.not_after() < unix_seconds(clock))
-        });
+        let internal = self
+            .context(INTERNAL_LISTENER)
+            .filter(|_| self.connects_with_tls);
+        let has_expired =
+            internal.is_some_and(|context| context.stores().has_expired(unix_seconds(clock)));
         TlsStatus {
             faults,
             is_checked,
@@ -269,14 +269,20 @@ impl TlsListener {
             .chain()
             .first()
             .and_then(|der| Certificate::parse(der));
-        let issuer = leaf.map(|leaf| leaf.issuer()).unwrap_or_default();
-        let previous = logged.issuer.replace(issuer.clone());
-        if previous.is_some_and(|previous| previous != issuer) && listener != INTERNAL_LISTENER {
+        let leaf = leaf.expect("a server has a certificate");
+        let (issuer, key) = (leaf.issuer(), leaf.authority_key_identifier().to_vec());
+        let previous = logged.issuer.replace((issuer.clone(), key));
+        if previous.is_some() && previous != logged.issuer && listener != INTERNAL_LISTENER {
             tracing::warn!(event = "tls_issuer_changed", %listener, %issuer, "the new certificate has another issuer; clients that do not trust it cannot connect");
         }
         if now >= logged.next_warning && self.warn_of_expiry(now) {
             logged.next_warning = now + DAY_SECONDS;
         }
+    }
+
+    /// Logs why the certificate that the node started with would be refused by a node with the same settings.
+    pub(crate) fn warn_of_refusal(&self, why: &str) {
+        tracing::warn!(event = "tls_certificate_unusable", listener = %self.name, "this node's certificate {why}, so other nodes are likely to refuse it; correct the file and restart the node");
     }
 
     /// Returns whether it logged a warning.

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use chronik_io::task;
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER};
 use chronik_tls::{StoreKind, Stores};
+use chronik_types::NodeId;
 
 use crate::broker::Broker;
-use crate::broker::tls_reports::Candidate;
+use crate::broker::tls_reports::{Candidate, Verdict};
 use crate::security::tls::{TlsListener, unix_seconds};
 
 const OTHER_CA: &str = "to replace the CA, first add the new one to the trust store of every node";
@@ -20,6 +21,15 @@ const OTHER_CA: &str = "to replace the CA, first add the new one to the trust st
 /// Runs until the task is aborted.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let tls = &broker.security.tls;
+    if let Some(first) = tls.listeners().first().filter(|_| tls.connects_with_tls)
+        && let Some(host) = internal_host(&broker, first)
+    {
+        let (stores, now) = (first.context.stores(), unix_seconds(&broker.env.clock));
+        let own = task::blocking(move || stores.check_peer(stores.chain(), Some(&host), now));
+        if let Err(why) = own.await {
+            first.warn_of_refusal(&why);
+        }
+    }
     loop {
         let digests = tls.digests().await;
         let mut internal_rejection = None;
@@ -80,7 +90,7 @@ async fn renew_key_store(
         // follows the internal listener, which is checked first.
         let internal = broker.security.tls.context(INTERNAL_LISTENER);
         if let Some(internal) = internal.filter(|_| listener.name != INTERNAL_LISTENER)
-            && internal.settings().keystore == listener.context.settings().keystore
+            && internal.settings().has_key_of(listener.context.settings())
             && internal.stores().chain() != next.chain()
         {
             return internal_rejection.cloned().map_or(Ok(false), Err);
@@ -109,15 +119,18 @@ async fn check_with_peers(
         true => format!("for {judge}, the new certificate {why}; {OTHER_CA}"),
         false => format!("for {judge}, the new certificate {why}"),
     };
-    for (node, verdict) in &verdicts {
-        if let Some(why) = verdict.as_ref().and_then(|one| one.objection.as_ref()) {
+    // Here and below, a fault that the certificate in use has too is no reason to keep that one.
+    if objections(&verdicts).next().is_some() {
+        let (host, chain) = (candidate.host.clone(), current.chain().to_vec());
+        let known = broker.verdicts(&Candidate { host, chain }).await;
+        let is_new = |one: &(NodeId, &str)| objections(&known).all(|known| known != *one);
+        if let Some((node, why)) = objections(&verdicts).find(is_new) {
             return Err(refusal(&format!("node {node}"), why));
         }
     }
     if verdicts.iter().all(|(_, verdict)| verdict.is_some()) {
         return Ok(());
     }
-    // A fault that the certificate in use has too is no reason to keep that one.
     let now = unix_seconds(&broker.env.clock);
     task::blocking(move || {
         let check = |chain| current.check_peer(chain, Some(&candidate.host), now);
@@ -127,6 +140,11 @@ async fn check_with_peers(
         }
     })
     .await
+}
+
+fn objections(verdicts: &[(NodeId, Option<Verdict>)]) -> impl Iterator<Item = (NodeId, &str)> {
+    let verdicts = verdicts.iter();
+    verdicts.filter_map(|(node, verdict)| Some((*node, verdict.as_ref()?.objection.as_deref()?)))
 }
 
 async fn read_changed(

@@ -71,3 +71,9 @@ fn a_half_written_store_is_refused_and_does_not_hold_up_the_other_store() {
         assert!(context.read_changed(kind).unwrap().is_none());
     }
 }
+
+#[test]
+fn a_chain_expires_with_its_intermediate() {
+    assert!(!stores(of_chain("v1-by-lower")).has_expired(NOW));
+    assert!(stores(of_chain("v1-by-expired")).has_expired(NOW));
+}

@@ -269,6 +269,7 @@ async fn a_changed_key_store_serves_new_connections_and_a_bad_one_changes_nothin
 
     replace(std::fs::read(new.join(NODE)).unwrap());
     node.wait_for_line("tls_reloaded");
+    node.wait_for_line("tls_issuer_changed");
     assert!(is_served(&node.kafka, &client(&new, None)).await);
     assert!(!is_served(&node.kafka, &client(&old, None)).await);
     call(&mut established).await.unwrap();

@@ -24,7 +24,7 @@ pub(super) fn is_escaped(name: &str, value: &str) -> bool {
     // In these two, a single backslash that is not an escape shows that none was doubled.
     match (name, row.map(|row| row.kind)) {
         ("ssl.principal.mapping.rules", _) => {
-            any(|run| run.is_doubled_in_pattern())
+            any(|run| run.is_in_pattern() && run.is_doubled_in_pattern())
                 && !any(|run| run.count == 1 && !run.precedes(":="))
         }
         ("super.users", _) => {
@@ -63,6 +63,12 @@ impl Run<'_> {
     fn is_unicode(&self) -> bool {
         let digits = self.after.strip_prefix('u').and_then(|rest| rest.get(..4));
         digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    }
+
+    /// Whether it stands before the slash that ends the pattern of a mapping rule.
+    fn is_in_pattern(&self) -> bool {
+        let rule = self.before.rsplit("RULE:").next().unwrap_or_default();
+        !rule.replace("\\/", "").contains('/')
     }
 
     /// As it stands, `\\` matches a backslash, which a subject has only before a few special characters.
@@ -165,7 +171,8 @@ mod tests {
             (JAAS, r#"a.B required user_a="x\\y\"z";"#),
             (RULES, r"RULE:^CN=(\w+)\.org$/$1/"),
             (RULES, r"RULE:^CN=(.*)\\, (.*)$/$2/"),
-            (RULES, r"RULE:^CN=(\w+)$/corp\\sales-$1/"),
+            (RULES, r"RULE:^CN=(.*)$/corp\\sales-$1/"),
+            (RULES, r"RULE:^CN=(\w+)\\-$/$1/"),
             ("super.users", r"User:O=A\, Inc.;User:K\u00f6ln"),
             (RULES, r"RULE:^CN=((?:\\.|[^,\\])+).*$/DOMAIN\\$1/"),
             (

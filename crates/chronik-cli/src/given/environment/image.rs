@@ -4,33 +4,32 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use chronik_settings::Source;
+
 use super::{escapes, kafka_name};
-use crate::given::{kafka, properties};
+use crate::given::{Given, kafka, properties};
 
 const SECRETS: &str = "/etc/kafka/secrets";
+/// The settings that each say where a store is.
+const KEY_STORE: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.certificate.chain"];
+const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 
-/// The variables that name a file among the secrets, and those that get its path or its content.
-const SECRET_FILES: [(&str, &str); 5] = [
-    ("KAFKA_SSL_KEYSTORE_FILENAME", "KAFKA_SSL_KEYSTORE_LOCATION"),
-    (
-        "KAFKA_SSL_KEYSTORE_CREDENTIALS",
-        "KAFKA_SSL_KEYSTORE_PASSWORD",
-    ),
-    ("KAFKA_SSL_KEY_CREDENTIALS", "KAFKA_SSL_KEY_PASSWORD"),
-    (
-        "KAFKA_SSL_TRUSTSTORE_FILENAME",
-        "KAFKA_SSL_TRUSTSTORE_LOCATION",
-    ),
-    (
-        "KAFKA_SSL_TRUSTSTORE_CREDENTIALS",
-        "KAFKA_SSL_TRUSTSTORE_PASSWORD",
-    ),
+/// A variable that names a file among the secrets, the setting that gets its path or content, and the store.
+#[rustfmt::skip]
+const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
+    ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location", KEY_STORE),
+    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password", KEY_STORE),
+    ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password", KEY_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location", TRUST_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password", TRUST_STORE),
 ];
 
 type Variables = Vec<(OsString, OsString)>;
 
-/// The variables with the values that Kafka would see. Warnings repeat no value.
+/// The variables with the values that Kafka would see, without those of [`add_image_stores`].
+/// Warnings repeat no value.
 pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> Variables {
+    variables.retain(|(variable, _)| SECRET_FILES.iter().all(|(name, ..)| variable != *name));
     for (variable, value) in &mut variables {
         let (Some(variable), Some(text)) = (variable.to_str(), value.to_str()) else {
             continue;
@@ -46,37 +45,53 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
             }
         } else if escapes::is_escaped(&name, text) {
             *value = properties::parse_value(text).into();
+            if name.ends_with("super.users") || name.ends_with("mapping.rules") {
+                warnings.push(format!("{variable}: a backslash is read as an escape of a properties file, as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
+            }
         } else if !text.contains("-----BEGIN") {
             warnings.push(format!("{variable}: a backslash is taken literally, and not as an escape of a properties file as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
         }
     }
-    resolve_secrets(&mut variables, Path::new(SECRETS), warnings);
     variables
 }
 
-/// A variable that is set directly takes precedence.
-fn resolve_secrets(variables: &mut Variables, directory: &Path, warnings: &mut Vec<String>) {
-    for (source, target) in SECRET_FILES {
-        let find = |name: &str| {
-            let mut variables = variables.iter();
-            variables.position(|(variable, value)| variable == name && !value.is_empty())
-        };
-        let (Some(index), None) = (find(source), find(target)) else {
+/// Adds the stores and passwords that the image's variables name, where no source has others.
+pub(in crate::given) fn add_image_stores(given: &mut Given, warnings: &mut Vec<String>) {
+    let variable = |name: &str| std::env::var_os(name);
+    add_stores(given, &variable, Path::new(SECRETS), warnings);
+}
+
+fn add_stores(
+    given: &mut Given,
+    variable: &dyn Fn(&str) -> Option<OsString>,
+    directory: &Path,
+    warnings: &mut Vec<String>,
+) {
+    for (source, setting, store) in SECRET_FILES {
+        let Some(file) = variable(source).filter(|file| !file.is_empty()) else {
             continue;
         };
-        let path = directory.join(&variables[index].1);
-        let value = match target.ends_with("_LOCATION") {
-            true => path.metadata().map(|_| path.clone().into_os_string()),
-            false => std::fs::read_to_string(&path).map(|text| text.trim().into()),
+        let is_location = setting == store[0];
+        let other = given.iter().find(|(name, _, origin)| {
+            // A password may belong to a location in another variable of the image.
+            let is_of_image = *origin == Source::KafkaEnvironment && !is_location;
+            name == setting || (!is_of_image && store.iter().any(|end| name.ends_with(end)))
+        });
+        if let Some((name, ..)) = other {
+            warnings.push(format!("{source} is ignored: {name} takes precedence"));
+            continue;
+        }
+        let path = directory.join(file);
+        let value = match is_location {
+            true => path.metadata().map(|_| path.display().to_string()),
+            false => std::fs::read_to_string(&path).map(|text| text.trim().to_owned()),
         };
         match value {
-            Ok(value) => variables[index] = (target.into(), value),
-            Err(error) => {
-                let directory = directory.display();
-                warnings.push(format!(
-                    "{source}: cannot read that file in {directory}: {error}"
-                ));
-            }
+            Ok(value) => given.push((setting.to_owned(), value, Source::KafkaEnvironment)),
+            Err(error) => warnings.push(format!(
+                "{source} is ignored: cannot read that file in {}: {error}",
+                directory.display()
+            )),
         }
     }
 }
@@ -85,50 +100,47 @@ fn resolve_secrets(variables: &mut Variables, directory: &Path, warnings: &mut V
 mod tests {
     use super::*;
 
-    fn variables(pairs: &[(&str, &str)]) -> Variables {
-        let pairs = pairs.iter();
-        pairs
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect()
-    }
-
     #[test]
     fn only_kafka_variables_have_escapes_and_a_literal_backslash_gets_a_warning() {
+        let variables = |pairs: [(&str, &str); 3]| -> Variables {
+            Vec::from(pairs.map(|(name, value)| (name.into(), value.into())))
+        };
         let given = [
             ("KAFKA_LISTENERS", r"A\://\:1"),
             ("CHRONIK_LISTENERS", r"A\://\:1"),
             ("KAFKA_SSL_KEY_PASSWORD", r"hunter\2"),
         ];
         let mut warnings = Vec::new();
-        let rewritten = rewrite(variables(&given), &mut warnings);
+        let rewritten = rewrite(variables(given), &mut warnings);
         let expected = [("KAFKA_LISTENERS", "A://:1"), given[1], given[2]];
-        assert_eq!(rewritten, variables(&expected));
+        assert_eq!(rewritten, variables(expected));
         assert!(warnings.len() == 1 && !warnings[0].contains("hunter"));
     }
 
     #[test]
-    fn stores_and_their_passwords_are_found_among_the_secrets() {
+    fn a_store_among_the_secrets_is_used_unless_another_one_is_set() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("node.jks"), "").unwrap();
+        std::fs::write(dir.path().join("store"), "").unwrap();
         std::fs::write(dir.path().join("password"), "secret\n").unwrap();
-        let unchanged = [
-            ("KAFKA_SSL_KEY_CREDENTIALS", "missing"),
-            ("KAFKA_SSL_TRUSTSTORE_FILENAME", "node.jks"),
-            ("KAFKA_SSL_TRUSTSTORE_LOCATION", "/ca.pem"),
+        let variable = |name: &str| {
+            Some(OsString::from(match name {
+                "KAFKA_SSL_KEY_CREDENTIALS" => "missing",
+                _ if name.ends_with("_FILENAME") => "store",
+                _ => "password",
+            }))
+        };
+        let own = (TRUST_STORE[0].to_owned(), "ca".to_owned(), Source::File);
+        let (mut given, mut warnings) = (vec![own], Vec::new());
+        add_stores(&mut given, &variable, dir.path(), &mut warnings);
+        let given = given
+            .iter()
+            .map(|(name, value, _)| format!("{name}={value}"));
+        let expected = [
+            "ssl.truststore.location=ca",
+            &format!("ssl.keystore.location={}/store", dir.path().display()),
+            "ssl.keystore.password=secret",
         ];
-        let mut all = variables(&[
-            ("KAFKA_SSL_KEYSTORE_FILENAME", "node.jks"),
-            ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "password"),
-        ]);
-        all.extend(variables(&unchanged));
-        let mut warnings = Vec::new();
-        resolve_secrets(&mut all, dir.path(), &mut warnings);
-        let store = dir.path().join("node.jks");
-        let resolved = [
-            ("KAFKA_SSL_KEYSTORE_LOCATION", store.to_str().unwrap()),
-            ("KAFKA_SSL_KEYSTORE_PASSWORD", "secret"),
-        ];
-        assert_eq!(all, variables(&[&resolved[..], &unchanged].concat()));
-        assert!(warnings.len() == 1 && warnings[0].starts_with("KAFKA_SSL_KEY_CREDENTIALS"));
+        assert_eq!(given.collect::<Vec<_>>(), expected);
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
     }
 }

@@ -166,3 +166,24 @@ async fn a_renewal_that_would_cut_off_a_node_is_rejected_and_the_ca_rotates_with
     let (code, output) = cluster.node(2).command(&status);
     assert_eq!(code, Some(0), "{output}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fault_that_the_certificate_in_use_has_too_does_not_block_its_renewal() {
+    let mut cluster = Cluster::new();
+    let pki = init(
+        cluster.dir.path(),
+        "pki",
+        &["--host", "a,public", "--host", "b,public"],
+    );
+    for id in 1..=3 {
+        let [keys, _] = files(&cluster, id);
+        replace(&keys, &[pki.join("node-a.pem")]);
+        configure(&mut cluster, id, "accept", &keys, &pki);
+    }
+    cluster.start_all();
+    let allowed = "can be restarted";
+    until_output(&cluster, &["can-restart", "1"], allowed).await;
+    replace(&files(&cluster, 1)[0], &[pki.join("node-b.pem")]);
+    until_output(&cluster, &["can-restart", "1"], allowed).await;
+    cluster.node(1).wait_for_line("tls_reloaded");
+}

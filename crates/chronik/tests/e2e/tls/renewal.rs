@@ -53,7 +53,7 @@ async fn a_certificate_must_keep_the_advertised_host_and_a_shared_one_the_intern
     assert_eq!(rejected(), [1.0; 3]);
     assert!(is_served(&address_of(&node, "OWN"), &client(&pki, None)).await);
 
-    std::fs::write(&own, &std::fs::read(pki.join("node-a.pem")).unwrap()[..300]).unwrap();
+    std::fs::write(&own, &std::fs::read(pki.join("node-a.pem")).unwrap()[..100]).unwrap();
     until_blocked_by(&node, "it is incomplete");
     replace(&own, &[sample("node.pem"), sample("node-key.pem")]);
     assert!(
@@ -81,4 +81,18 @@ fn an_expired_certificate_between_nodes_blocks_restarts() {
         code == Some(1) && status.contains("expired certificate"),
         "{status}"
     );
+}
+
+#[test]
+fn a_node_that_starts_with_a_certificate_for_another_host_logs_that() {
+    let dir = data_dir();
+    let pki = init(dir.path(), "pki", &["--host", "elsewhere"]);
+    let mut launcher = chronik_testkit::Launcher::new(BINARY, dir.path().join("data"));
+    launcher.setting("chronik.internal.listener", "127.0.0.1:0");
+    launcher.setting("chronik.internal.tls", "require");
+    launcher.setting("ssl.keystore.location", pki.join("node-elsewhere.pem"));
+    launcher.setting("ssl.truststore.location", pki.join("ca.pem"));
+    let node = Node(launcher.spawn().unwrap());
+    let line = node.wait_for_line("tls_certificate_unusable");
+    assert!(line.contains("does not name the host 127.0.0.1"), "{line}");
 }
