@@ -179,6 +179,9 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
+        // Kafka 4.4 added these.
+        here.remove("sasl.oauthbearer.allow.unverified.audience");
+        here.remove("sasl.oauthbearer.allow.unverified.issuer");
         let ours = here
             .into_values()
             .filter(|c| !c.name.starts_with("chronik."));
@@ -194,9 +197,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         broker log.dirs: LIST null read-only -, here LIST ./chronik-data read-only -
         broker node.id: INT null read-only -, here INT 1 read-only -
         broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -
-        broker transaction.state.log.min.isr: INT 2 read-only -, here INT null read-only -
-        broker sasl.oauthbearer.allow.unverified.audience: not Kafka's
-        broker sasl.oauthbearer.allow.unverified.issuer: not Kafka's"#]]
+        broker transaction.state.log.min.isr: INT 2 read-only -, here INT null read-only -"#]]
     .assert_eq(&differences.join("\n"));
     let page = chronik_testkit::repository_file("docs/compatibility.md");
     let rows = chronik_testkit::repository_file("docs/configurations.md");
