@@ -86,6 +86,21 @@ impl Trust {
         })
     }
 
+    /// Whether a CA that could be part of the certificate's path has name constraints.
+    fn may_constrain_names(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> bool {
+        let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
+        let sent: Option<Vec<_>> = intermediates.chain([Certificate::parse(der)]).collect();
+        sent.is_none_or(|sent| {
+            let is_issuer = |subject: &[u8]| sent.iter().any(|one| one.issuer == subject);
+            sent.iter().any(|one| one.has_name_constraints)
+                || (self.parsed()).any(|ca| ca.has_name_constraints && is_issuer(ca.subject))
+        })
+    }
+
     fn verify_with_webpki(
         &self,
         der: &CertificateDer<'_>,
@@ -126,11 +141,9 @@ impl ServerCertVerifier for ServerVerifier {
         self.trust
             .verify(der, intermediates, Purpose::Server, now)?;
         if !self.skip_host_name_check {
-            // Name constraints do not cover a common name, so it counts only where no CA has any.
-            let sent = intermediates.iter().map(|der| parse(der).ok());
-            let mut issuers = sent.chain(self.trust.parsed().map(Some));
+            // Name constraints do not cover a common name, so it counts only where no issuer has any.
             host_name::verify_strictly(der, name).or_else(|error| {
-                match issuers.any(|ca| ca.is_none_or(|ca| ca.has_name_constraints)) {
+                match self.trust.may_constrain_names(der, intermediates) {
                     true => Err(error),
                     false => host_name::verify(der, name),
                 }
