@@ -179,6 +179,9 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
+        // Kafka 4.4 added these.
+        here.remove("sasl.oauthbearer.allow.unverified.audience");
+        here.remove("sasl.oauthbearer.allow.unverified.issuer");
         let ours = here
             .into_values()
             .filter(|c| !c.name.starts_with("chronik."));

@@ -1,0 +1,146 @@
+//! What Kafka's container image does to its variables before Kafka reads them: it passes their values
+//! through a properties file, and finds stores and their passwords in a directory of secrets.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use chronik_settings::Source;
+
+use super::{escapes, kafka_name};
+use crate::given::{Given, kafka, properties};
+
+const SECRETS: &str = "/etc/kafka/secrets";
+/// The settings that each say where a store is.
+const KEY_STORE: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.certificate.chain"];
+const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+
+/// A variable that names a file among the secrets, the setting that gets its path or content, and the store.
+#[rustfmt::skip]
+const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
+    ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location", KEY_STORE),
+    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password", KEY_STORE),
+    ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password", KEY_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location", TRUST_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password", TRUST_STORE),
+];
+
+type Variables = Vec<(OsString, OsString)>;
+
+/// The variables with the values that Kafka would see, without those of [`add_image_stores`].
+/// Warnings repeat no value.
+pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> Variables {
+    variables.retain(|(variable, _)| SECRET_FILES.iter().all(|(name, ..)| variable != *name));
+    for (variable, value) in &mut variables {
+        let (Some(variable), Some(text)) = (variable.to_str(), value.to_str()) else {
+            continue;
+        };
+        let name = variable.strip_prefix("KAFKA_").map(kafka_name);
+        let Some(name) = name.filter(|name| kafka::is_known(name)) else {
+            continue;
+        };
+        if !text.contains('\\') {
+            // A block of YAML ends with a line break, which Kafka trims.
+            if name.ends_with(".location") {
+                *value = text.trim().into();
+            }
+        } else if escapes::is_escaped(&name, text) {
+            *value = properties::parse_value(text).into();
+            if name.ends_with("super.users") || name.ends_with("mapping.rules") {
+                warnings.push(format!("{variable}: a backslash is read as an escape of a properties file, as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
+            }
+        } else if !text.contains("-----BEGIN") {
+            warnings.push(format!("{variable}: a backslash is taken literally, and not as an escape of a properties file as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
+        }
+    }
+    variables
+}
+
+/// Adds the stores and passwords that the image's variables name, where no source has others.
+pub(in crate::given) fn add_image_stores(given: &mut Given, warnings: &mut Vec<String>) {
+    let variable = |name: &str| std::env::var_os(name);
+    add_stores(given, &variable, Path::new(SECRETS), warnings);
+}
+
+fn add_stores(
+    given: &mut Given,
+    variable: &dyn Fn(&str) -> Option<OsString>,
+    directory: &Path,
+    warnings: &mut Vec<String>,
+) {
+    for (source, setting, store) in SECRET_FILES {
+        let Some(file) = variable(source).filter(|file| !file.is_empty()) else {
+            continue;
+        };
+        let is_location = setting == store[0];
+        let other = given.iter().find(|(name, _, origin)| {
+            // A password may belong to a location in another variable of the image.
+            let is_of_image = *origin == Source::KafkaEnvironment && !is_location;
+            name == setting || (!is_of_image && store.iter().any(|end| name.ends_with(end)))
+        });
+        if let Some((name, ..)) = other {
+            warnings.push(format!("{source} is ignored: {name} takes precedence"));
+            continue;
+        }
+        let path = directory.join(file);
+        let value = match is_location {
+            true => path.metadata().map(|_| path.display().to_string()),
+            false => std::fs::read_to_string(&path).map(|text| text.trim().to_owned()),
+        };
+        match value {
+            Ok(value) => given.push((setting.to_owned(), value, Source::KafkaEnvironment)),
+            Err(error) => warnings.push(format!(
+                "{source} is ignored: cannot read that file in {}: {error}",
+                directory.display()
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_kafka_variables_have_escapes_and_a_literal_backslash_gets_a_warning() {
+        let variables = |pairs: [(&str, &str); 3]| -> Variables {
+            Vec::from(pairs.map(|(name, value)| (name.into(), value.into())))
+        };
+        let given = [
+            ("KAFKA_LISTENERS", r"A\://\:1"),
+            ("CHRONIK_LISTENERS", r"A\://\:1"),
+            ("KAFKA_SSL_KEY_PASSWORD", r"hunter\2"),
+        ];
+        let mut warnings = Vec::new();
+        let rewritten = rewrite(variables(given), &mut warnings);
+        let expected = [("KAFKA_LISTENERS", "A://:1"), given[1], given[2]];
+        assert_eq!(rewritten, variables(expected));
+        assert!(warnings.len() == 1 && !warnings[0].contains("hunter"));
+    }
+
+    #[test]
+    fn a_store_among_the_secrets_is_used_unless_another_one_is_set() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("store"), "").unwrap();
+        std::fs::write(dir.path().join("password"), "secret\n").unwrap();
+        let variable = |name: &str| {
+            Some(OsString::from(match name {
+                "KAFKA_SSL_KEY_CREDENTIALS" => "missing",
+                _ if name.ends_with("_FILENAME") => "store",
+                _ => "password",
+            }))
+        };
+        let own = (TRUST_STORE[0].to_owned(), "ca".to_owned(), Source::File);
+        let (mut given, mut warnings) = (vec![own], Vec::new());
+        add_stores(&mut given, &variable, dir.path(), &mut warnings);
+        let given = given
+            .iter()
+            .map(|(name, value, _)| format!("{name}={value}"));
+        let expected = [
+            "ssl.truststore.location=ca",
+            &format!("ssl.keystore.location={}/store", dir.path().display()),
+            "ssl.keystore.password=secret",
+        ];
+        assert_eq!(given.collect::<Vec<_>>(), expected);
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+    }
+}
