@@ -15,7 +15,6 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,71 +23,17 @@ use chronik_io::Rng;
 use chronik_raft::{Member, read_member, write_member};
 use chronik_settings::ANY_NODE;
 use chronik_types::{ClusterId, NodeId, Uuid};
-use hmac::{Hmac, Mac as _};
-use sha2::Sha256;
+use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::Channel;
 use super::frame::{self, HELLO_BYTES_MAX};
+use super::{Channel, Secret};
 
 const VERSION: u8 = 1;
 const REFUSED: u8 = 0xff;
 const PROOF_BYTES: usize = 32;
 /// For the whole exchange.
 const HELLO_MAX: Duration = Duration::from_secs(5);
-
-/// What the nodes of a cluster know and nobody else.
-#[derive(Clone, Default)]
-pub(crate) struct Secret {
-    key: Arc<[u8]>,
-    /// The channel binding of one TLS connection; empty without TLS.
-    binding: Vec<u8>,
-}
-
-impl Secret {
-    pub(crate) fn new(bytes: &[u8]) -> Self {
-        Self {
-            key: bytes.into(),
-            binding: Vec::new(),
-        }
-    }
-
-    /// The same secret, with proofs that are valid only on a TLS connection with this binding.
-    pub(crate) fn bound_to(&self, binding: Vec<u8>) -> Self {
-        Self {
-            key: Arc::clone(&self.key),
-            binding,
-        }
-    }
-
-    fn mac(&self, label: &[u8], parts: [&[u8]; 2]) -> Hmac<Sha256> {
-        let mut mac =
-            Hmac::<Sha256>::new_from_slice(&self.key).expect("HMAC takes keys of any length");
-        if !self.binding.is_empty() {
-            mac.update(b"tls");
-            mac.update(&self.binding);
-        }
-        mac.update(label);
-        for part in parts {
-            mac.update(part);
-        }
-        mac
-    }
-
-    /// Not to be guessed without the secret, whatever the source of `rng`.
-    fn nonce(&self, rng: &Rng) -> [u8; 16] {
-        let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
-        let mac = self.mac(b"nonce", [&a, &b]).finalize().into_bytes();
-        std::array::from_fn(|at| mac[at])
-    }
-}
-
-/// Never shown.
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
