@@ -6,12 +6,14 @@
 use crate::process::{cargo, command, create_dir, root, run_shown_to_end, target};
 use clap::builder::PossibleValuesParser;
 
-const TARGETS: [&str; 6] = [
+const TARGETS: [&str; 8] = [
     "frames",
     "requests",
     "batches",
     "sasl",
     "peer",
+    "handshake",
+    "raft",
     CERTIFICATES,
 ];
 const CERTIFICATES: &str = "certificates";
@@ -42,6 +44,7 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
         &host,
     ]);
     build.arg("--target-dir").arg(&folder);
+    build.args(args.target.iter().map(|only| format!("--bin={only}")));
     run_shown_to_end(build.env("RUSTFLAGS", RUSTFLAGS))?;
     let is_chosen = |name: &&str| args.target.as_deref().is_none_or(|only| only == *name);
     for name in TARGETS.into_iter().filter(is_chosen) {

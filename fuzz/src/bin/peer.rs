@@ -2,7 +2,7 @@
 //! the reader.
 //!
 //! The server's private modules are included by path, which keeps the server out of this build.
-//! Absent: the handshake's fields and Raft's own messages.
+//! Absent: the handshake and Raft's own messages, which have their own targets.
 
 #![no_main]
 

@@ -6,6 +6,9 @@
 #![no_main]
 #![allow(dead_code, reason = "only the parsers are fuzzed")]
 
+// The included modules find the few settings that they need here.
+extern crate self as chronik_settings;
+
 #[path = "../../../../crates/chronik-server/src/security/sasl"]
 mod sasl {
     pub(crate) mod failure;
@@ -14,6 +17,7 @@ mod sasl {
     pub(crate) mod oauthbearer;
     pub(crate) mod plain;
     pub(crate) mod scram;
+    pub(crate) use crate::settings::sasl::{Mechanism, OAuthConfig};
 }
 mod settings;
 
