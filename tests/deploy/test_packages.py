@@ -59,6 +59,7 @@ class Packages(Case):
             self.round_trip("/usr/bin/chronik")
             self.stop(node)
         config = Path("/etc/chronik/chronik.toml")
+        self.assertEqual(run("stat", "-c", "%a %U:%G", config).strip(), "640 root:chronik")
         config.write_text(config.read_text() + "num.partitions = 3\n")
         self.assertIn("systemctl restart chronik", run("dpkg", "--no-triggers", "--install", artifact("*.deb")))
         self.assertIn("num.partitions", config.read_text())

@@ -45,6 +45,12 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
         "/etc/chronik/chronik.toml\n",
     )?;
     output(command("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(&tree))?;
+    // Operators add passwords to it. `postinst` gives it to the service's group.
+    output(
+        command("chmod")
+            .arg("640")
+            .arg(tree.join("etc/chronik/chronik.toml")),
+    )?;
     let name = format!("chronik_{version}_{arch}.deb");
     let mut build = command("dpkg-deb");
     // Every release of dpkg reads gzip; Ubuntu's default, zstd, is unknown to older Debian.
