@@ -13,11 +13,11 @@ pub(crate) mod properties;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 
 use chronik_io::ExitCode;
-use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source};
+use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source, check_unknown_restriction};
 use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
@@ -134,7 +134,12 @@ pub(crate) fn read_with_defaults(
     flags.extend(from_flags(args));
     let mut found = read_all(file, flags, defaults)?;
     log_filter::directives(found.config.text("chronik.log.level")).map_err(usage)?;
-    found.remarks.extend(read_secret(&mut found.config)?);
+    read_secrets(&mut found.config)?;
+    let weaknesses = found
+        .config
+        .weaknesses(found.config.has_internal_listener());
+    let mistakes = weaknesses.into_iter().filter(|one| one.is_likely_mistake);
+    found.remarks.extend(mistakes.map(|one| one.message));
     Ok(found)
 }
 
@@ -155,11 +160,19 @@ pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, St
 }
 
 fn read_file(path: Option<&str>) -> Result<ConfigFile, Failure> {
-    let file = path.map(|path| {
-        let expanded = paths::expand(path).unwrap_or_else(|_| path.into());
-        ConfigFile::read(&expanded).map_err(usage)
-    });
+    let file = path.map(|path| ConfigFile::read(&expanded(path)).map_err(usage));
     Ok(file.transpose()?.unwrap_or_default())
+}
+
+fn expanded(path: &str) -> PathBuf {
+    paths::expand(path).unwrap_or_else(|_| path.into())
+}
+
+/// Whether a setting holds a secret. Certificates, and the password that guards only them, are public.
+fn is_secret((name, value, _): &(String, String, Source)) -> bool {
+    let is_public = name.contains("ssl.truststore.") || name.ends_with(".certificate.chain");
+    let is_sensitive = Setting::find(name).is_some_and(|row| row.kind.is_sensitive());
+    is_sensitive && !is_public && !matches!(value.trim(), "" | "none")
 }
 
 fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configured, Failure> {
@@ -169,10 +182,10 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
         mut given,
         is_properties,
     } = read_file(path)?;
-    let in_file = given.len();
+    let (in_file, has_secrets) = (given.len(), given.iter().any(is_secret));
     if is_properties {
         properties::check_pem_values(given.iter().map(|(name, ..)| name)).map_err(invalid)?;
-        remove_unused(&mut given, &mut remarks);
+        remove_unused(&mut given, &mut remarks).map_err(invalid)?;
     }
     given.extend(environment::read(std::env::vars_os(), &mut remarks).map_err(invalid)?);
     given.extend(flags);
@@ -190,9 +203,10 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
         }
     }
     paths::expand_all(&mut given, &mut remarks).map_err(invalid)?;
-    let config = resolve(given).map_err(invalid)?;
+    let mut config = resolve(given).map_err(invalid)?;
+    config.file_with_secrets = path.filter(|_| has_secrets).map(expanded);
     for name in config.stray_listener_settings() {
-        remarks.push(format!("{name} is ignored: this node has no such listener, or its security protocol does not use the setting"));
+        remarks.push(format!("{name} is ignored: this node has no such listener or mechanism, or its security protocol does not use the setting"));
     }
     for name in SINGLE_ADDRESSES {
         if kafka::items(config.text(name)).count() > 1 {
@@ -206,10 +220,13 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
     })
 }
 
-/// Kafka starts with settings that it does not use, so its file gets warnings where TOML gets errors.
-fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) {
+/// Kafka starts with settings that it does not use, so its file gets warnings where TOML gets errors,
+/// except for those that were meant to restrict access.
+fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
     let mut unused = Vec::new();
-    for (name, ..) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
+    for (name, value, source) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
+        check_unknown_restriction(&name, &value)
+            .map_err(|why| format!("{name} ({source}): {why}"))?;
         match kafka::warning(&name) {
             Some(warning) => warnings.push(format!("{name} is ignored: {warning}")),
             None => unused.push(name),
@@ -221,6 +238,7 @@ fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) {
             unused.join(", ")
         ));
     }
+    Ok(())
 }
 
 /// The typed settings, or all problems in one line.
@@ -267,30 +285,33 @@ pub(crate) fn from_flags(args: &ArgMatches) -> Given {
     given
 }
 
-/// Reads the cluster's secret where it is in a file. Says so if others can read it too.
-fn read_secret(config: &mut NodeConfig) -> Result<Option<String>, Failure> {
-    let Some(path) = config.cluster_secret_file.clone() else {
-        return Ok(None);
-    };
-    let shown = path.display();
-    let read = || -> io::Result<(Vec<u8>, u32)> {
-        let file = File::open(&path)?;
-        let mode = file.metadata()?.permissions().mode();
-        let mut bytes = Vec::new();
-        file.take(SECRET_BYTES_MAX).read_to_end(&mut bytes)?;
-        Ok((bytes, mode))
-    };
-    let (bytes, mode) = read().map_err(|error| {
-        usage(format!(
-            "cannot read the cluster secret file {shown}: {error}"
-        ))
-    })?;
-    config
-        .take_secret(&bytes)
-        .map_err(|problem| usage(format!("the cluster secret in {shown} {problem}")))?;
-    let is_open = mode & 0o004 != 0;
-    Ok(is_open
-        .then(|| format!("the cluster secret file is world-readable; run `chmod 600 {shown}`")))
+/// Reads the cluster secret and the previous one, if they are in files.
+fn read_secrets(config: &mut NodeConfig) -> Result<(), Failure> {
+    if let Some(path) = config.cluster_secret_file.clone() {
+        read_secret(&path, "cluster secret", |bytes| config.take_secret(bytes))?;
+    }
+    if let Some(path) = config.previous_secret_file().map(Path::to_owned) {
+        read_secret(&path, "previous cluster secret", |bytes| {
+            config.take_previous_secret(bytes)
+        })?;
+    } else if let Some(previous) = &config.previous_cluster_secret
+        && *previous == config.cluster_secret
+    {
+        return Err(usage("chronik.cluster.previous.secret equals the current secret; put the new secret into chronik.cluster.secret.file".to_owned()));
+    }
+    Ok(())
+}
+
+fn read_secret(
+    path: &Path,
+    what: &str,
+    take: impl FnOnce(&[u8]) -> Result<(), String>,
+) -> Result<(), Failure> {
+    let (shown, mut bytes) = (path.display(), Vec::new());
+    let read =
+        File::open(path).and_then(|file| file.take(SECRET_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| usage(format!("cannot read the {what} file {shown}: {error}")))?;
+    take(&bytes).map_err(|problem| usage(format!("the {what} in {shown} {problem}")))
 }
 
 #[cfg(test)]

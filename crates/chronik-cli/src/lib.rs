@@ -27,6 +27,7 @@ mod quota;
 mod record_json;
 #[cfg(test)]
 mod reference;
+mod security;
 mod start;
 mod time;
 mod tls;
@@ -110,6 +111,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(user::command())
         .subcommand(acl::command())
         .subcommand(quota::command())
+        .subcommand(security::command())
         .subcommand(profile::command())
         .subcommand(log::command())
         .subcommand(config::command())
@@ -164,6 +166,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
         Some(("quota", args)) => quota::run(args),
+        Some(("security", args)) => security::run(args),
         Some(("profile", args)) => profile::run(args),
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args, server),

@@ -7,6 +7,7 @@ mod token;
 use std::num::NonZeroU32;
 
 use chronik_client::{Client, ScramCredentials, ScramMechanism, Secret};
+use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
@@ -191,7 +192,14 @@ async fn set_password(args: &ArgMatches) -> Outcome {
     if user.credentials.is_empty() {
         return Err(user.missing());
     }
+    let changed = user.chosen(args, user.mechanisms());
     user.set_password(args, user.mechanisms()).await?;
+    for other in user.credentials.keys().filter(|of| !changed.contains(of)) {
+        output::note(&format!(
+            "chronik: warning: the {} credential keeps its password, which logs in wherever that mechanism is enabled",
+            other.name()
+        ));
+    }
     user.report(
         args,
         true,
@@ -208,10 +216,19 @@ async fn delete(args: &ArgMatches) -> Outcome {
             false => Err(user.missing()),
         };
     }
-    for mechanism in user.chosen(args, user.mechanisms()) {
-        let deleted = user.client.delete_credential(&name, mechanism).await;
-        deleted.map_err(explain)?;
+    for (index, mechanism) in user.chosen(args, user.mechanisms()).into_iter().enumerate() {
+        match user.client.delete_credential(&name, mechanism).await {
+            // The credential of a disabled mechanism goes with the other one.
+            Err(error) if index > 0 && error.code() == Some(ErrorCode::ResourceNotFound) => {}
+            deleted => deleted.map_err(explain)?,
+        }
         user.credentials.remove(&mechanism);
+    }
+    if !user.credentials.is_empty()
+        && let Ok(users) = user.client.users().await
+        && !users.contains_key(&name)
+    {
+        user.credentials.clear();
     }
     let text = match user.credentials.keys().next() {
         Some(left) => format!("deleted the credential; user {name} keeps {}", left.name()),

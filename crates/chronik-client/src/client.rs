@@ -14,6 +14,7 @@ mod open_transactions;
 mod operations;
 mod producers;
 mod quotas;
+mod security_report;
 mod status;
 mod transactions;
 mod users;

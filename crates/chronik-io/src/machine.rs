@@ -14,6 +14,14 @@ pub fn host_name() -> String {
     }
 }
 
+/// Whether the path names a regular file whose mode lets every user read it.
+#[must_use]
+pub fn is_world_readable(path: &std::path::Path) -> bool {
+    use std::os::unix::fs::PermissionsExt as _;
+    std::fs::metadata(path)
+        .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o004 != 0)
+}
+
 /// Bytes of memory that this process may use: the machine's, or its cgroup's limit if that is lower.
 #[cfg(target_os = "linux")]
 #[must_use]

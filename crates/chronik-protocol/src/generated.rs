@@ -99,6 +99,8 @@ pub mod describe_producers_request;
 pub mod describe_producers_response;
 pub mod describe_quorum_request;
 pub mod describe_quorum_response;
+pub mod describe_security_request;
+pub mod describe_security_response;
 pub mod describe_share_group_offsets_request;
 pub mod describe_share_group_offsets_response;
 pub mod describe_topic_partitions_request;
@@ -346,6 +348,8 @@ pub use describe_producers_request::DescribeProducersRequest;
 pub use describe_producers_response::DescribeProducersResponse;
 pub use describe_quorum_request::DescribeQuorumRequest;
 pub use describe_quorum_response::DescribeQuorumResponse;
+pub use describe_security_request::DescribeSecurityRequest;
+pub use describe_security_response::DescribeSecurityResponse;
 pub use describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 pub use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
 pub use describe_topic_partitions_request::DescribeTopicPartitionsRequest;
@@ -599,6 +603,8 @@ macro_rules! for_each_message {
                     DescribeProducersResponse
                     DescribeQuorumRequest
                     DescribeQuorumResponse
+                    DescribeSecurityRequest
+                    DescribeSecurityResponse
                     DescribeShareGroupOffsetsRequest
                     DescribeShareGroupOffsetsResponse
                     DescribeTopicPartitionsRequest

@@ -141,6 +141,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<operate_cluster::OperateCluster>(),
     Api::of::<describe_operations::DescribeOperations>(),
     Api::of::<recover_quorum::RecoverQuorum>(),
+    Api::of::<security::describe_security::DescribeSecurity>(),
 ];
 
 /// One API: its versions and its handler.

@@ -8,17 +8,21 @@
 //! cluster, which its metadata log knows.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use chronik_types::NodeId;
 
 use super::node_config::Reader;
-use super::{Endpoint, InvalidSetting};
+use super::{Endpoint, InvalidSetting, NodeConfig};
 
 const VOTERS: &str = "chronik.voters";
 const JOIN: &str = "chronik.join";
 const LISTENER: &str = "chronik.internal.listener";
 const ADVERTISED: &str = "chronik.internal.advertised.listener";
+pub(crate) const PREVIOUS_SECRET: &str = "chronik.cluster.previous.secret";
+pub(crate) const PREVIOUS_SECRET_FILE: &str = "chronik.cluster.previous.secret.file";
+/// The previous secret of a cluster that had none. It is too short to be a secret.
+const NO_SECRET: &[u8] = b"none";
 /// Where a node that is in no list would listen for others.
 const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
 /// Whoever connects is answered with a proof that he can try guesses on.
@@ -83,6 +87,63 @@ pub(crate) fn check_secret(text: &[u8]) -> Result<(), String> {
         length => Err(format!(
             "is too short ({length} bytes, the minimum is {SECRET_BYTES_MIN}); generate one with `head -c 32 /dev/urandom | base64`"
         )),
+    }
+}
+
+impl NodeConfig {
+    /// Takes the value of `chronik.cluster.previous.secret`, or the content of its file.
+    pub fn take_previous_secret(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let is_loopback = self.internal.as_ref().is_none_or(Endpoint::is_loopback);
+        let previous = match bytes.trim_ascii() {
+            [] => return Err("is empty; write `none` if the cluster had no secret".to_owned()),
+            NO_SECRET if is_loopback => &[][..],
+            NO_SECRET => {
+                return Err("is `none`, which would let other machines connect without a secret; keep the internal listener on loopback until this setting is removed".to_owned());
+            }
+            same if same == self.cluster_secret => {
+                return Err("equals the current secret; set the new secret in chronik.cluster.secret or its file".to_owned());
+            }
+            previous => previous,
+        };
+        check_secret(previous)?;
+        self.previous_cluster_secret = Some(previous.to_vec());
+        Ok(())
+    }
+
+    /// `chronik.cluster.previous.secret.file`, for the caller to read.
+    pub fn previous_secret_file(&self) -> Option<&Path> {
+        let path = self.text(PREVIOUS_SECRET_FILE);
+        (!path.is_empty()).then(|| Path::new(path))
+    }
+
+    /// Whether a cluster secret is set; its file may not have been read.
+    pub(crate) fn has_cluster_secret(&self) -> bool {
+        !self.cluster_secret.is_empty() || self.cluster_secret_file.is_some()
+    }
+
+    pub(crate) fn with_previous_secret(mut self) -> Result<Self, InvalidSetting> {
+        let value = self
+            .unmasked(PREVIOUS_SECRET)
+            .unwrap_or_default()
+            .to_owned();
+        let name = match (value.is_empty(), self.previous_secret_file()) {
+            (true, None) => return Ok(self),
+            (true, Some(_)) => PREVIOUS_SECRET_FILE,
+            (false, None) => PREVIOUS_SECRET,
+            (false, Some(_)) => {
+                let problem = format!("{PREVIOUS_SECRET_FILE} is also set; set only one of them");
+                return Err(self.invalid(PREVIOUS_SECRET, problem));
+            }
+        };
+        if !self.has_cluster_secret() {
+            let problem = "needs the new secret too; set chronik.cluster.secret.file";
+            return Err(self.invalid(name, problem));
+        }
+        if name == PREVIOUS_SECRET {
+            let taken = self.take_previous_secret(value.as_bytes());
+            taken.map_err(|problem| self.invalid(name, problem))?;
+        }
+        Ok(self)
     }
 }
 
@@ -302,7 +363,7 @@ fn listens_for(own: &Endpoint) -> Endpoint {
 mod tests {
     use expect_test::{Expect, expect};
 
-    use super::super::{NodeConfig, Source};
+    use super::super::Source;
     use super::*;
 
     const LOCAL: &str = "1@127.0.0.1:9192,2@127.0.0.1:9193,3@127.0.0.1:9194";
@@ -413,6 +474,48 @@ mod tests {
         let shown = format!("{config:?} {:?}", config.values);
         assert!(!shown.contains("nobody"), "{shown}");
         assert!(config.given("chronik.cluster.secret").is_some());
+    }
+
+    #[test]
+    fn a_previous_secret_needs_a_different_current_one_and_none_needs_loopback() {
+        let (local, new) = (
+            ("chronik.voters", LOCAL),
+            ("chronik.cluster.secret", "nobody else knows it"),
+        );
+        let previous = |value| {
+            let config = resolve(&[local, new, (PREVIOUS_SECRET, value)]);
+            config.map(|config| config.previous_cluster_secret)
+        };
+        assert_eq!(previous(""), Ok(None));
+        assert_eq!(previous("none"), Ok(Some(Vec::new())));
+        assert_eq!(
+            previous("nobody else knew it\n"),
+            Ok(Some(b"nobody else knew it".to_vec()))
+        );
+        let (none, file) = ((PREVIOUS_SECRET, "none"), (PREVIOUS_SECRET_FILE, "f"));
+        let remote = [
+            ("chronik.voters", REMOTE),
+            ("listeners", ":9092"),
+            new,
+            none,
+        ];
+        for (given, cause) in [
+            (&[local, none][..], "needs the new secret"),
+            (&[local, file], "needs the new secret"),
+            (&[local, new, none, file], "only one"),
+            (
+                &[local, new, (PREVIOUS_SECRET, new.1)],
+                "equals the current",
+            ),
+            (&[local, new, (PREVIOUS_SECRET, "nobody")], "too short"),
+            (&remote, "other machines"),
+        ] {
+            let error = resolve(given).unwrap_err();
+            assert!(
+                error.contains(cause) && !error.contains("nobody"),
+                "{error}"
+            );
+        }
     }
 
     #[test]

@@ -5,11 +5,13 @@
 //! Absent: reading the environment or files (the binary does), topic settings (the controller's
 //! `topic_config` has those).
 
+mod access;
 pub mod advertised;
 pub mod authorization;
 pub mod broker;
 mod cluster;
 mod endpoint;
+mod entry_points;
 pub mod features;
 pub mod internal_topics;
 mod listeners;
@@ -19,6 +21,7 @@ mod node_config;
 pub mod quotas;
 #[cfg(test)]
 mod reference;
+mod restrictions;
 pub mod sasl;
 mod session_timing;
 mod spelling;
@@ -28,6 +31,8 @@ mod testing;
 mod tls;
 pub mod topic;
 mod transactions;
+mod unenforced;
+mod weaknesses;
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -35,16 +40,20 @@ use std::sync::LazyLock;
 use chronik_controller::broker_config::{broker_config, broker_effect};
 use chronik_controller::topic_config::Effect;
 
+pub use access::{HttpClient, HttpLogin};
 pub use cluster::ANY_NODE;
 pub use cluster::Voter;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
+pub use entry_points::EntryPoint;
 pub use listeners::parse_protocol_map;
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
+pub use restrictions::{check_dynamic_restriction, check_unknown_restriction};
 pub use session_timing::SessionTiming;
 pub use spelling::without_unit;
 pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 pub use transactions::TransactionConfig;
+pub use weaknesses::Weakness;
 
 /// What a setting's text must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -341,7 +350,7 @@ const GENERAL: &[Setting] = &[
         "FILE",
         "",
         Kind::Path,
-        "File with the shared secret (at least 16 bytes, identical on every node) that nodes authenticate each other with; required unless the internal listener is on loopback.",
+        "File with the shared secret (at least 16 bytes, identical on every node) that nodes authenticate each other with; required unless the internal listener is on loopback, and to add a node to a cluster with authentication or ACLs.",
     ),
     flag(
         "chronik.http.listener",
@@ -408,6 +417,18 @@ const GENERAL: &[Setting] = &[
         "",
         Kind::Secret,
         "The cluster secret as a value, for use in an environment variable instead of chronik.cluster.secret.file; never displayed or logged.",
+    ),
+    plain(
+        cluster::PREVIOUS_SECRET,
+        "",
+        Kind::Password,
+        "The cluster secret that is being replaced, or `none` while a cluster gets its first one. Set it with the new secret for one rolling restart, and remove it in a second one.",
+    ),
+    plain(
+        cluster::PREVIOUS_SECRET_FILE,
+        "",
+        Kind::Path,
+        "File that contains chronik.cluster.previous.secret.",
     ),
     plain(
         "replica.selector.class",

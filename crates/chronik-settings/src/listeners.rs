@@ -12,13 +12,10 @@ use std::collections::BTreeMap;
 use chronik_types::SecurityProtocol;
 
 use super::node_config::Reader;
-use super::{
-    Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, InvalidSetting, NodeConfig, SETTINGS,
-    Setting,
-};
+use super::{Endpoint, InvalidSetting, NodeConfig, SETTINGS, Setting};
 
 const PREFIX: &str = "listener.name.";
-const PROTOCOLS: &str = "listener.security.protocol.map";
+pub(crate) const PROTOCOLS: &str = "listener.security.protocol.map";
 /// The beginnings of the names that may have a listener's prefix.
 const PER_LISTENER: [&str; 7] = [
     "ssl.",
@@ -94,43 +91,6 @@ impl NodeConfig {
     pub fn prefixed_names(&self) -> impl Iterator<Item = &str> {
         let names = self.values.keys().map(String::as_str);
         names.filter(|name| name.starts_with(PREFIX))
-    }
-
-    /// The prefixed names that belong to no listener of this node, or that set up TLS or SASL for a
-    /// listener without it.
-    pub fn stray_listener_settings(&self) -> Vec<&str> {
-        let clients = self.listeners.iter().map(|listener| {
-            let protocol = self.protocol_of(&listener.name);
-            (
-                listener.name.as_str(),
-                protocol.has_tls(),
-                protocol.has_sasl(),
-            )
-        });
-        let others = [
-            (
-                INTERNAL_LISTENER,
-                self.internal_tls != InternalTls::Off,
-                false,
-            ),
-            (HTTP_LISTENER, self.http_tls, true),
-        ];
-        let own: Vec<_> = clients.chain(others).collect();
-        let is_used = |(scope, row): (&str, &Setting)| {
-            let is_tls = row.name.starts_with("ssl.") || row.name.starts_with("chronik.ssl.");
-            let is_sasl = row.name.contains("sasl.") || row.name.contains(".reauth.");
-            own.iter().any(|&(name, has_tls, has_sasl)| {
-                match scope.strip_prefix(&Setting::scope(name)) {
-                    Some(rest) if is_sasl => has_sasl && (rest.is_empty() || rest.starts_with('.')),
-                    Some("") => has_tls || !is_tls,
-                    _ => false,
-                }
-            })
-        };
-        let names = self.prefixed_names();
-        names
-            .filter(|name| !Setting::split_prefixed(name).is_some_and(is_used))
-            .collect()
     }
 }
 

@@ -50,6 +50,10 @@ pub struct NodeConfig {
     pub cluster_secret: Vec<u8>,
     /// `chronik.cluster.secret.file`, for the caller to read.
     pub cluster_secret_file: Option<PathBuf>,
+    /// `chronik.cluster.previous.secret`, or what [`Self::take_previous_secret`] was given; empty for `none`.
+    pub previous_cluster_secret: Option<Vec<u8>>,
+    /// The configuration file, if it contains a password, a key or the cluster secret. The caller sets it.
+    pub file_with_secrets: Option<PathBuf>,
     /// `sasl.*`, `delegation.token.*` and `chronik.admin.*`
     pub sasl: SaslConfig,
     /// `node.id`
@@ -179,6 +183,7 @@ impl NodeConfig {
         let mut passwords = BTreeMap::new();
         let mut given: Vec<_> = given.into_iter().collect();
         given.sort_by_key(|(_, _, source)| *source);
+        problems.extend(super::unenforced::erased_authorizer(&given));
         for (name, value, source) in given {
             let problem = |problem: String| InvalidSetting {
                 name: name.clone(),
@@ -214,6 +219,8 @@ impl NodeConfig {
         if problems.is_empty() {
             Self::from_values(values, passwords, secret.trim())
                 .and_then(Self::with_sasl)
+                .and_then(Self::with_previous_secret)
+                .and_then(|config| config.check_enforced().map(|()| config))
                 .map_err(|problem| vec![problem])
         } else {
             Err(problems)
@@ -263,6 +270,8 @@ impl NodeConfig {
             join: cluster.join,
             cluster_secret: secret.into(),
             cluster_secret_file: cluster.secret_file,
+            previous_cluster_secret: None,
+            file_with_secrets: None,
             sasl: SaslConfig::default(),
             node_id,
             rack: Some(read.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
@@ -366,6 +375,16 @@ impl NodeConfig {
     /// The text of a setting of the table; empty for a password, and if there is none of that name.
     pub fn text(&self, name: &str) -> &str {
         self.values.get(name).map_or("", |(text, _)| text)
+    }
+
+    /// A problem with a setting, with the source of its value.
+    pub(crate) fn invalid(&self, name: &str, problem: impl AsRef<str>) -> InvalidSetting {
+        Reader(&self.values).invalid(name, problem.as_ref())
+    }
+
+    /// Whether a source gives the setting a value that is not empty.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.given(name).is_some() && self.unmasked(name).is_some_and(|text| !text.is_empty())
     }
 }
 

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chronik_controller::{ScramMechanism, SecretBytes};
-use chronik_tls::TlsSettings;
+use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
+use chronik_tls::{ClientAuth, TlsSettings};
 use chronik_types::{CollectBTree, Principal};
 
 pub(crate) use self::table::SETTINGS;
@@ -40,7 +40,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 4] = [
         Self::Scram(ScramMechanism::Sha256),
         Self::Scram(ScramMechanism::Sha512),
         Self::Plain,
@@ -143,14 +143,55 @@ impl NodeConfig {
     }
 }
 
+impl SaslListener {
+    pub fn has(&self, mechanism: Mechanism) -> bool {
+        self.mechanisms.iter().any(|(own, _)| *own == mechanism)
+    }
+
+    /// Whether a mechanism other than OAUTHBEARER is enabled.
+    pub fn takes_passwords(&self) -> bool {
+        let mut enabled = self.mechanisms.iter();
+        enabled.any(|(mechanism, _)| *mechanism != Mechanism::OAuthBearer)
+    }
+}
+
 impl SaslConfig {
+    /// The stored credentials that prove a user's password for a listener. An operator changes only
+    /// those of the mechanisms in use, so another one may hold a password that was revoked.
+    ///
+    /// They are those of the listener's SCRAM mechanisms. With PLAIN alone they are those of the node's
+    /// other listeners, or else the user's strongest one.
+    pub fn password_mechanisms(
+        &self,
+        listener: &SaslListener,
+        stored: &Credentials,
+        user: &str,
+    ) -> Vec<ScramMechanism> {
+        use ScramMechanism::{Sha256, Sha512};
+        let enabled = |listeners: &[&SaslListener]| -> Vec<_> {
+            let is_enabled =
+                |of: &ScramMechanism| listeners.iter().any(|l| l.has(Mechanism::Scram(*of)));
+            ScramMechanism::ALL.into_iter().filter(is_enabled).collect()
+        };
+        let own = enabled(&[listener]);
+        if !own.is_empty() || !listener.has(Mechanism::Plain) {
+            return own;
+        }
+        let of_node = enabled(&self.listeners.values().collect::<Vec<_>>());
+        match (stored.scram(user, Sha256), stored.scram(user, Sha512)) {
+            _ if !of_node.is_empty() => of_node,
+            (Some(_), None) => vec![Sha256],
+            _ => vec![Sha512],
+        }
+    }
+
     fn read(config: &NodeConfig) -> Result<Self, InvalidSetting> {
         let node = Lookup::new(config, "");
         let mut listeners = BTreeMap::new();
         let mut has_client_auth = false;
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let (lookup, protocol) = (Lookup::new(config, name), config.protocol_of(name));
-            has_client_auth |= protocol.has_tls() && lookup.text("ssl.client.auth") == "required";
+            has_client_auth |= config.client_auth(name) == ClientAuth::Required;
             if protocol.has_sasl() {
                 listeners.insert(name.clone(), lookup.listener()?);
             }

@@ -9,3 +9,12 @@ pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     image.apply(barrier, &MetadataEntry::barrier());
     image.apply(barrier.next(), &MetadataEntry::decided(barrier, records));
 }
+
+/// Resolves `NAME=VALUE` pairs that are separated by spaces. The error is the first problem.
+pub(crate) fn resolve(settings: &str) -> Result<crate::NodeConfig, String> {
+    let pairs = settings
+        .split_whitespace()
+        .map(|pair| pair.split_once('=').expect("has a value"));
+    let given = pairs.map(|(name, value)| (name.to_owned(), value.to_owned(), crate::Source::File));
+    crate::NodeConfig::resolve(given).map_err(|problems| problems[0].to_string())
+}

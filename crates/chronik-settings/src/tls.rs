@@ -46,7 +46,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "listener.security.protocol.map",
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         Kind::Text,
-        "Security protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs no entry; while the map is not set, any other listener is PLAINTEXT.",
+        "Security protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs no entry; while neither the map nor any TLS or SASL setting for clients is set, any other listener is PLAINTEXT.",
     ),
     plain(
         "chronik.internal.tls",

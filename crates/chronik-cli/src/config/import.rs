@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use chronik_io::ExitCode;
-use chronik_settings::{Kind, Setting, Source, broker_setting_effect, is_kept_by_cluster};
+use chronik_settings::{
+    Kind, Setting, Source, broker_setting_effect, check_unknown_restriction, is_kept_by_cluster,
+};
 use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};
@@ -91,6 +93,7 @@ fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     let mut kept = Vec::new();
     for (name, value, source) in translated {
         let Some(setting) = Setting::find(&name) else {
+            check_unknown_restriction(&name, &value).map_err(|why| format!("{name}: {why}"))?;
             remarks.push(format!("{name}: skipped, {}", why_skipped(&name, &value)));
             continue;
         };
@@ -267,10 +270,10 @@ mod tests {
     fn a_security_section_is_kept_as_it_is() {
         let text = "listeners=LAB://:9095,OFFICE://:9096\nlistener.security.protocol.map=LAB:PLAINTEXT,OFFICE:SSL\n\
                     ssl.keystore.location=/etc/node.jks\nssl.keystore.password=a\"b${c\n\
-                    listener.name.lab.ssl.client.auth=required\n";
+                    listener.name.office.ssl.client.auth=required\n";
         let (toml, remarks) = imported(text);
         expect![[r#"
-            "listener.name.lab.ssl.client.auth" = "required"
+            "listener.name.office.ssl.client.auth" = "required"
             "listener.security.protocol.map" = "LAB:PLAINTEXT,OFFICE:SSL"
             "listeners" = "LAB://:9095,OFFICE://:9096"
             "ssl.keystore.location" = "/etc/node.jks"

@@ -53,7 +53,11 @@ pub(super) fn read(path: &str) -> Result<Settings, Failure> {
     for name in UNSUPPORTED.iter().filter(|name| given.contains_key(**name)) {
         note(&format!("chronik: warning: {name} in {path} is ignored"));
     }
-    translate(&given).map_err(|reason| usage(format!("{path}: {reason}")))
+    let settings = translate(&given).map_err(|reason| usage(format!("{path}: {reason}")))?;
+    if settings.has_secret() {
+        secret::warn_if_world_readable(path);
+    }
+    Ok(settings)
 }
 
 fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {

@@ -8,6 +8,7 @@ use chronik_client::Secret;
 
 use super::super::Failure;
 use super::super::load_test::usage;
+use super::super::output::note;
 use super::settings::Settings;
 
 /// Far more than a trust store or a properties file needs; a path like `/dev/zero` ends here.
@@ -24,10 +25,20 @@ pub(super) fn read_file(path: &str, what: &str) -> Result<Vec<u8>, Failure> {
     }
 }
 
+/// Warns if every user of the machine can read a file that contains a secret.
+pub(super) fn warn_if_world_readable(path: &str) {
+    if chronik_io::is_world_readable(path.as_ref()) {
+        note(&format!(
+            "chronik: warning: {path} contains a secret and is world-readable; run `chmod 600 {path}`"
+        ));
+    }
+}
+
 /// The text of a file without a byte order mark and final line ends.
 pub(crate) fn from_file(path: &str) -> Result<Secret, Failure> {
     let text = String::from_utf8(read_file(path, "the secret in")?);
     let text = text.map_err(|_| usage(format!("{path} is not UTF-8 text")))?;
+    warn_if_world_readable(path);
     match text
         .trim_start_matches('\u{feff}')
         .trim_end_matches(['\r', '\n'])

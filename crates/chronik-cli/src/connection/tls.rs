@@ -37,6 +37,11 @@ pub(super) fn config(settings: &Settings) -> Result<Arc<ClientConfig>, Failure> 
         cipher_suites: list(s::CIPHER_SUITES),
     };
     let config = tls.client_config();
+    if let Some(Store::File(path)) = tls.key.as_ref().or(tls.keystore.as_ref())
+        && config.is_ok()
+    {
+        secret::warn_if_world_readable(&path.to_string_lossy());
+    }
     config.map_err(|error| usage(with_flag_names(error.to_string(), settings)))
 }
 

@@ -1,11 +1,14 @@
 //! Settings in `CHRONIK_*` variables, and in the `KAFKA_*` variables of Kafka's container image.
 //!
-//! A variable that names no setting never stops a node: Kubernetes injects some for every Service.
+//! A variable that names no setting stops a node only if it was meant to restrict access: Kubernetes
+//! injects some for every Service.
 //! Warnings name variables and never repeat their values.
 
 use std::ffi::OsString;
 
-use chronik_settings::{SETTINGS, Setting, Source, broker_setting_effect, nearest};
+use chronik_settings::{
+    SETTINGS, Setting, Source, broker_setting_effect, check_unknown_restriction, nearest,
+};
 
 use super::super::connection;
 use super::{Given, kafka};
@@ -25,11 +28,16 @@ pub(super) fn read(
         let Some(variable) = variable.to_str().filter(|name| !is_service_link(name)) else {
             continue;
         };
+        let check_unknown = |suffix: &str| {
+            check_unknown_restriction(&kafka_name(suffix), &value.to_string_lossy())
+                .map_err(|why| format!("{variable}: {why}"))
+        };
         let (name, source) = if let Some(suffix) = variable.strip_prefix("CHRONIK_") {
             let plain = kafka::known_names().find(|name| suffix_of(name) == suffix);
             let prefixed =
                 || Some(kafka_name(suffix)).filter(|name| Setting::split_prefixed(name).is_some());
             let Some(name) = plain.map(str::to_owned).or_else(prefixed) else {
+                check_unknown(suffix)?;
                 let advice = advice(suffix);
                 warnings.extend(advice.map(|advice| format!("{variable} is ignored: {advice}")));
                 continue;
@@ -41,6 +49,7 @@ pub(super) fn read(
             let is_unset =
                 value.is_empty() && !name.ends_with("ssl.endpoint.identification.algorithm");
             if is_unset || !kafka::is_known(&name) {
+                check_unknown(suffix)?;
                 match kafka::warning(&name) {
                     Some(warning) => warnings.push(format!("{variable} is ignored: {warning}")),
                     None => unused.push(variable.to_owned()),

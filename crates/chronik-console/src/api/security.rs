@@ -59,7 +59,11 @@ pub(super) async fn delete_user(call: &Call) -> Outcome {
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     };
     for mechanism in credentials.into_keys() {
-        client.delete_credential(&name, mechanism).await?;
+        match client.delete_credential(&name, mechanism).await {
+            // The credential of a disabled mechanism goes with the other one.
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
+            deleted => deleted?,
+        }
     }
     Ok(json!({}))
 }

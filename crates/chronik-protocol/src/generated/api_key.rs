@@ -102,6 +102,7 @@ pub enum ApiKey {
     OperateCluster = 10000,
     DescribeOperations = 10001,
     RecoverQuorum = 10002,
+    DescribeSecurity = 10003,
 }
 
 impl ApiKey {
@@ -199,6 +200,7 @@ impl ApiKey {
         Self::OperateCluster,
         Self::DescribeOperations,
         Self::RecoverQuorum,
+        Self::DescribeSecurity,
     ];
 
     /// The number on the wire.
@@ -301,6 +303,7 @@ impl ApiKey {
             10000 => Some(Self::OperateCluster),
             10001 => Some(Self::DescribeOperations),
             10002 => Some(Self::RecoverQuorum),
+            10003 => Some(Self::DescribeSecurity),
             _ => None,
         }
     }
@@ -400,6 +403,7 @@ impl ApiKey {
             Self::OperateCluster => "OperateCluster",
             Self::DescribeOperations => "DescribeOperations",
             Self::RecoverQuorum => "RecoverQuorum",
+            Self::DescribeSecurity => "DescribeSecurity",
         }
     }
 
@@ -498,6 +502,7 @@ impl ApiKey {
             Self::OperateCluster => 0..=0,
             Self::DescribeOperations => 0..=0,
             Self::RecoverQuorum => 0..=0,
+            Self::DescribeSecurity => 0..=0,
         }
     }
 
@@ -596,6 +601,7 @@ impl ApiKey {
             Self::OperateCluster => 0,
             Self::DescribeOperations => 0,
             Self::RecoverQuorum => 0,
+            Self::DescribeSecurity => 0,
         }
     }
 
@@ -694,6 +700,7 @@ impl ApiKey {
             Self::OperateCluster => Some(0),
             Self::DescribeOperations => Some(0),
             Self::RecoverQuorum => Some(0),
+            Self::DescribeSecurity => Some(0),
         }
     }
 }

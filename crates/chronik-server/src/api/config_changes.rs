@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::{
-    ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest, ControllerResponse,
-    IncrementalAlterConfigs,
+    AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest,
+    ControllerResponse, IncrementalAlterConfigs, MetadataImage,
 };
 use chronik_protocol::Str;
-use chronik_settings::advertised;
+use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::Context;
@@ -53,6 +53,11 @@ pub(super) async fn carry_out(
         {
             *change = Err(error);
         }
+        if let Ok(Change::Stored(alteration)) = change
+            && let Err(error) = check_restrictions(&context.node.image(), alteration)
+        {
+            *change = Err(error);
+        }
     }
     let stored = changes.iter().filter_map(|change| match change {
         Ok(Change::Stored(alteration)) => Some(alteration.clone()),
@@ -78,6 +83,37 @@ pub(super) async fn carry_out(
         }
     };
     changes.into_iter().map(outcome).collect()
+}
+
+/// Refuses a broker configuration that seems to restrict access, but that no node would apply.
+fn check_restrictions(
+    image: &MetadataImage,
+    alteration: &ConfigAlteration,
+) -> Result<(), ApiError> {
+    let (ConfigResource::Broker(_) | ConfigResource::ClusterDefault) = alteration.resource else {
+        return Ok(());
+    };
+    let has_listener = |scope: &str| {
+        let mut listeners = image.brokers().flat_map(|broker| broker.listeners.iter());
+        listeners.any(|own| {
+            own.name != INTERNAL_LISTENER && Setting::scope(&own.name) == Setting::scope(scope)
+        })
+    };
+    for (name, op) in &alteration.ops {
+        let (AlterConfigOp::Set(Some(value)) | AlterConfigOp::Append(Some(value))) = op else {
+            continue;
+        };
+        let checked = match Setting::split_prefixed(name) {
+            Some((scope, row))
+                if row.name.starts_with("max.connection") && !has_listener(scope) =>
+            {
+                Err("no broker has this client listener".to_owned())
+            }
+            _ => check_dynamic_restriction(name, value),
+        };
+        checked.map_err(|why| invalid(format!("Cannot update {name} dynamically: {why}")))?;
+    }
+    Ok(())
 }
 
 /// Validates a change of this broker's `advertised.listeners`, which the controller cannot parse.

@@ -8,5 +8,6 @@ pub(super) mod delegation_tokens;
 pub(super) mod delete_acls;
 pub(super) mod describe_acls;
 pub(super) mod describe_client_quotas;
+pub(super) mod describe_security;
 pub(super) mod describe_user_scram_credentials;
 pub(super) mod sasl;

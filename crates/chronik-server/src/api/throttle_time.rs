@@ -52,5 +52,5 @@ with_field! {
 
 without_field! {
     SaslHandshakeResponse SaslAuthenticateResponse DescribeQuorumResponse OperateClusterResponse
-    DescribeOperationsResponse RecoverQuorumResponse WriteTxnMarkersResponse
+    DescribeOperationsResponse RecoverQuorumResponse DescribeSecurityResponse WriteTxnMarkersResponse
 }

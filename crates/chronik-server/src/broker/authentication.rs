@@ -103,7 +103,8 @@ impl Exchange {
                 }
                 let (user, password) = plain::parse(message)?;
                 self.claim(user);
-                let identity = node.check_password(Some(listener), address, user, password);
+                let listeners = [listener];
+                let identity = node.check_password(&listeners, address, user, password, false);
                 Ok(Step::Success(String::new(), identity.await?))
             }
             State::Start(Mechanism::Scram(mechanism)) => {
@@ -157,32 +158,46 @@ impl Exchange {
 }
 
 impl Broker {
-    /// Checks a password against the JAAS users of a listener, or of all, then the stored credentials.
+    /// Checks a password against the JAAS users of these listeners, then the stored credentials that
+    /// count for them. With `ends_at_change`, a later change of the password revokes the login.
     pub(crate) async fn check_password(
         self: &Arc<Self>,
-        listener: Option<&str>,
+        listeners: &[&str],
         address: IpAddr,
         user: &str,
         password: &str,
+        ends_at_change: bool,
     ) -> Result<Identity, Failure> {
         let identity = |source| Identity {
             principal: Principal::user(user),
             source,
             expiry: None,
         };
-        let listeners = self.config.sasl.listeners.iter();
-        let mut listeners = listeners.filter(|(name, _)| listener.is_none_or(|own| own == *name));
-        if listeners.any(|(_, config)| plain::is_listed(&config.plain_users, user, password)) {
+        let sasl = &self.config.sasl;
+        let configs = listeners
+            .iter()
+            .filter_map(|name| sasl.listeners.get(*name));
+        let configs: Vec<_> = configs.filter(|config| config.takes_passwords()).collect();
+        if configs.is_empty() {
+            return Err(Failure::WeakerThanListeners);
+        }
+        if configs
+            .iter()
+            .any(|config| plain::is_listed(&config.plain_users, user, password))
+        {
             return Ok(identity(CredentialSource::External));
         }
         let snapshot = self.read_credentials().await;
+        let mut mechanisms = Vec::new();
+        for config in configs {
+            mechanisms.extend(sasl.password_mechanisms(config, &snapshot.stored, user));
+        }
         let passwords = &self.security.sasl.passwords;
         match passwords
-            .check(&snapshot.stored, address, user, password)
+            .check(&snapshot.stored, &mechanisms, address, user, password)
             .await
         {
-            // An HTTP login can begin a console session, which must end when the password changes.
-            Ok(mechanism) if listener.is_none() => {
+            Ok(mechanism) if ends_at_change => {
                 let credential = snapshot.stored.scram(user, mechanism);
                 let key = credential.map(|credential| credential.stored_key.clone());
                 Ok(identity(CredentialSource::Scram(

@@ -179,11 +179,13 @@ pub(crate) async fn serve(
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
+    let check_address = middleware::from_fn_with_state(pages.clone(), login::check_address);
     let router = match console {
         // Added after the login layer: the console has a login of its own.
         Some(console) => router(pages.clone()).fallback_service(console(Gateway(pages))),
         None => router(pages),
     };
+    let router = router.layer(check_address);
     tasks.spawn("http listener", connections::accept(listener, tls, router));
     Ok(address)
 }

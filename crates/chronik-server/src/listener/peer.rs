@@ -1,9 +1,12 @@
-//! The listener for other nodes: nothing is read from who has not proven to belong here.
+//! The listener for other nodes. No request is read before the handshake, and `admission` limits the
+//! connections that have proven no cluster secret.
 //!
 //! Messages of the metadata log are served in order. Control and transaction requests are served
 //! concurrently, at most [`IN_FLIGHT`] per connection, so that a slow one delays no other; they are
 //! cancelled when the connection ends. Replica fetches have their own loop (`follower_session`).
-//! Absent: a memory budget; what may connect here knows the cluster's secret.
+//! Absent: a memory budget; a caller knows the cluster secret or is on this machine.
+
+mod admission;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +22,7 @@ use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
+use self::admission::Standing;
 use super::forwarded;
 use crate::broker::{Broker, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -26,12 +30,12 @@ use crate::metadata::controller_client;
 use crate::metadata::controller_runtime::ControllerQueue;
 use crate::metadata::formation::Formation;
 use crate::metadata::lost_voters;
-use crate::metadata::membership;
+use crate::metadata::membership::{self, Join};
 use crate::metadata::quorum;
 use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
-use crate::peer::handshake::{self, HandshakeError};
+use crate::peer::handshake::{self, Accepted, HandshakeError};
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::range_fetch;
@@ -44,6 +48,7 @@ const IN_FLIGHT: usize = 256;
 const UNPROVEN_MAX: usize = 64;
 /// Connections of nodes.
 const CONNECTIONS_MAX: usize = 1024;
+const NOT_JOINED: &str = "this node has not joined a cluster yet";
 
 /// What other nodes are served with.
 #[derive(Clone)]
@@ -63,6 +68,8 @@ pub(crate) struct Services {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) broker: Arc<Broker>,
+    /// The nodes that were refused because they are not members.
+    pub(crate) refused: Arc<LogOnce<Member>>,
 }
 
 impl Services {
@@ -71,6 +78,37 @@ impl Services {
             member: self.member,
             cluster_id: *self.cluster_id.borrow(),
         }
+    }
+
+    /// The response to a request that its caller may not make; `None` if it is to be served.
+    fn refuse(&self, accepted: &Accepted, request: &Request) -> Option<Result<Bytes, String>> {
+        if accepted.has_secret {
+            return None;
+        }
+        let (key, mut caller) = (PeerApiKey::from_code(request.key), *accepted);
+        let mut standing = Standing::of(self, &caller);
+        // A member of an older version forwards the join request of any node.
+        if standing == Standing::Admitted && key == Some(PeerApiKey::Join) {
+            caller.peer.member = Join::decode(&request.body).ok()?.member;
+            standing = Standing::of(self, &caller);
+        }
+        if standing.permits(key) {
+            return None;
+        }
+        if standing == Standing::Undecided {
+            return Some(Err(NOT_JOINED.to_owned()));
+        }
+        let member = caller.peer.member;
+        let is_removed =
+            (self.raft.image().borrow()).is_removed(member.node_id, member.directory_id);
+        if is_removed && matches!(key, Some(PeerApiKey::Join | PeerApiKey::Heartbeat)) {
+            return Some(Ok(controller_client::REPLACED));
+        }
+        let why = admission::refusal(member);
+        if self.refused.should_log(member, String::new()) {
+            tracing::warn!(event = "non_member_refused", %member, "{why}");
+        }
+        Some(Err(why))
     }
 }
 
@@ -135,7 +173,9 @@ async fn serve(
     let (mut socket, secret) =
         transport::accept(socket, tls, services.requires_tls, secret).await?;
     let me = services.identity();
-    let (peer, channel) = handshake::welcome(&mut socket, me, &secret, &services.rng).await?;
+    let accepted = handshake::welcome(&mut socket, me, &secret, &services.rng).await?;
+    let Accepted { peer, channel, .. } = accepted;
+    let is_admitted = || Standing::of(services, &accepted) == Standing::Admitted;
     drop(unproven);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
@@ -144,16 +184,22 @@ async fn serve(
     }
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
-    services.peers.note_begun(peer.member.node_id);
+    if is_admitted() {
+        services.peers.note_begun(peer.member.node_id);
+    }
     let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
     let ended = tokio::select! {
-        ended = read(services, peer, channel, reader, answers) => ended,
+        ended = read(services, accepted, reader, answers) => ended,
         ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&services.raft, peer.member) => return Ok(()),
     };
+    // The end of such a connection says nothing about the node whose id it claimed.
+    if !is_admitted() {
+        return ended.map_err(HandshakeError::from);
+    }
     services.peers.note_ended(peer.member.node_id);
     if channel == Channel::Heartbeat {
         let raft = services.raft.clone();
@@ -174,19 +220,20 @@ async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::
 
 async fn read(
     services: &Services,
-    peer: Identity,
-    channel: Channel,
+    accepted: Accepted,
     mut reader: ReadHalf,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
+    let Accepted { peer, channel, .. } = accepted;
     if channel == Channel::Replication {
-        return copy(services, peer, reader, answers).await;
+        return copy(services, accepted, reader, answers).await;
     }
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     loop {
         let request = frame::read_request(&mut reader).await?;
         let correlation = request.correlation;
-        if channel.is_concurrent() {
+        let refusal = services.refuse(&accepted, &request);
+        if refusal.is_none() && channel.is_concurrent() {
             let permit = Arc::clone(&permits).acquire_owned().await;
             let (services, answers) = (services.clone(), answers.clone());
             task::spawn_isolated(
@@ -213,7 +260,10 @@ async fn read(
             );
             continue;
         }
-        let result = metadata(services, request).await;
+        let result = match refusal {
+            Some(result) => result,
+            None => metadata(services, request).await,
+        };
         if answers
             .send(Reply {
                 correlation,
@@ -242,7 +292,7 @@ async fn while_connected<T>(
 /// Serves a node that copies partitions from here.
 async fn copy(
     services: &Services,
-    peer: Identity,
+    accepted: Accepted,
     mut reader: ReadHalf,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
@@ -254,6 +304,9 @@ async fn copy(
             if PeerApiKey::from_code(request.key) != Some(PeerApiKey::ReplicaFetch) {
                 let what = unexpected(&request);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            }
+            if services.refuse(&accepted, &request).is_some() {
+                return Err(io::ErrorKind::PermissionDenied.into());
             }
             if requests
                 .send((request.correlation, request.body))
@@ -282,7 +335,8 @@ async fn copy(
     };
     let replicas = Arc::clone(&services.replicas);
     let serve = async {
-        let served = follower_session::serve(replicas, peer.member.node_id, inbox, parts).await;
+        let follower = accepted.peer.member.node_id;
+        let served = follower_session::serve(replicas, follower, inbox, parts).await;
         served.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     };
     tokio::select! {
@@ -297,7 +351,7 @@ async fn metadata(services: &Services, request: Request) -> Result<Bytes, String
         return Err(unexpected(&request));
     };
     if services.cluster_id.borrow().is_none() {
-        return Err("this node has not joined a cluster yet".to_owned());
+        return Err(NOT_JOINED.to_owned());
     }
     let answered = services.raft.handle_rpc(kind, request.body).await;
     answered.map_err(|error| error.to_string())
@@ -358,8 +412,8 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {
-            let joined = membership::answer_join(&services.raft, &services.peers, body);
-            joined.await
+            let join = Join::decode(body).map_err(|error| error.to_string())?;
+            membership::answer_join(&services.raft, &services.peers, join).await
         }
         Some(PeerApiKey::DescribeQuorum) => quorum::answer(&services.raft, &services.peers),
         Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch) | None => Err(unexpected(&request)),

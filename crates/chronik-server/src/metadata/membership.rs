@@ -65,7 +65,7 @@ impl Join {
         w.bytes.into()
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let join = Self {
             member: read_member(&mut r)?,
@@ -114,9 +114,8 @@ impl Joined {
 pub(crate) async fn answer_join(
     raft: &RaftNode,
     peers: &Peers,
-    body: &[u8],
+    join: Join,
 ) -> Result<Bytes, String> {
-    let join = Join::decode(body).map_err(|error| error.to_string())?;
     let quorum = raft.metrics();
     let leadership = quorum.leadership;
     let leader = leadership.leader.filter(|_| quorum.is_led(UNHEARD_MAX));
@@ -345,7 +344,7 @@ async fn carry_out(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use chronik_controller::{BrokerRegistered, MetadataRecord};
     use chronik_raft::{Leadership, MemberProgress};
     use chronik_types::{LogIndex, Uuid};
@@ -357,7 +356,7 @@ mod tests {
         DirectoryId::new(Uuid::from_bytes([id; 16]))
     }
 
-    pub(super) fn member(node: i32, id: u8) -> Member {
+    pub(crate) fn member(node: i32, id: u8) -> Member {
         Member {
             node_id: NodeId::new(node),
             directory_id: directory(id),
@@ -365,7 +364,7 @@ mod tests {
     }
 
     /// Members as node, directory, whether it votes, and what it has of 1,000 entries.
-    pub(super) fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
+    pub(crate) fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
         let members = members
             .iter()
             .map(|(node, id, voter, matched)| MemberProgress {

@@ -279,7 +279,7 @@ impl Cluster {
         Services {
             member: self.member,
             cluster_id: broker.data_dir.cluster_id(),
-            secret: Secret::new(&broker.config.cluster_secret),
+            secret: secret(&broker.config),
             tls: broker.security.tls.context(INTERNAL_LISTENER),
             requires_tls: broker.config.internal_tls == InternalTls::Require,
             rng: broker.env.rng.clone(),
@@ -291,6 +291,7 @@ impl Cluster {
             replicas: Arc::clone(&self.replicas),
             peers: Arc::clone(&self.peers),
             broker: Arc::clone(broker),
+            refused: Arc::default(),
         }
     }
 }
@@ -354,12 +355,16 @@ fn peers(setup: &Setup, data_dir: &DataDir, member: Member) -> Peers {
     let peers = Peers::new(
         member,
         data_dir.cluster_id(),
-        Secret::new(&config.cluster_secret),
+        secret(config),
         env.rng.clone(),
         env.clock.clone(),
     );
     let tls = setup.security.tls.context(INTERNAL_LISTENER);
     peers.with_tls(tls.filter(|_| config.internal_tls >= InternalTls::Connect))
+}
+
+fn secret(config: &NodeConfig) -> Secret {
+    Secret::new(&config.cluster_secret).with_previous(config.previous_cluster_secret.as_deref())
 }
 
 fn replica_manager(setup: &Setup, storage: &Storage, peers: &Arc<Peers>) -> Arc<ReplicaManager> {

@@ -4,11 +4,9 @@ use std::net::SocketAddr;
 
 use chronik_io::net::TcpListener;
 use chronik_settings::{Endpoint, NodeConfig};
-use chronik_tls::ClientAuth;
 
 use super::StartError;
 use crate::net::bind::bind;
-use crate::security::tls::client_auth;
 
 /// The Kafka listeners and their addresses, in the order of the settings.
 pub(super) async fn for_clients(
@@ -64,9 +62,7 @@ pub(super) fn log_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Opt
     for (listener, address) in config.listeners.iter().zip(kafka) {
         let protocol = config.protocol_of(&listener.name);
         tracing::info!(event = "listening", kafka = %address, listener = %listener.name, %protocol, "listening for Kafka clients");
-        let has_certificates =
-            protocol.has_tls() && client_auth(config, &listener.name) == ClientAuth::Required;
-        if !(address.ip().is_loopback() || protocol.has_sasl() || has_certificates) {
+        if !address.ip().is_loopback() && config.is_anonymous(&listener.name) {
             tracing::warn!(event = "open_listener", kafka = %address, listener = %listener.name, %protocol, "a listener that other machines can reach accepts clients without authentication; see docs/security.md");
         }
     }

@@ -8,8 +8,8 @@
 //! caller:   proof 32 bytes
 //! ```
 //! A proof is the HMAC-SHA-256 of both hellos under the secret, with a label for each side, so that
-//! none can be used again or sent back. Without a secret (loopback only) the key is empty: the same
-//! path, and a node that has one is refused as it should be.
+//! none can be replayed or reflected. Without a secret (loopback only) the key is empty, and the
+//! listener decides what such a connection may do. `secret` chooses the key during a rotation.
 //! Over TLS the proofs also cover the answerer's certificate (channel binding), so a proxy that ends
 //! TLS with another certificate cannot pass them on.
 
@@ -27,6 +27,7 @@ use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{self, HELLO_BYTES_MAX};
+use super::secret::{Key, NONCE_BYTES};
 use super::{Channel, Secret};
 
 const VERSION: u8 = 1;
@@ -41,6 +42,23 @@ pub(crate) struct Identity {
     pub(crate) member: Member,
     /// `None` before it is part of one.
     pub(crate) cluster_id: Option<ClusterId>,
+}
+
+/// A connection that has passed the handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Accepted {
+    pub(crate) peer: Identity,
+    pub(crate) channel: Channel,
+    /// Whether the caller has proven a secret. Otherwise `peer` is only its claim.
+    pub(crate) has_secret: bool,
+}
+
+/// The caller's first message.
+struct Hello {
+    peer: Identity,
+    to: NodeId,
+    channel: Channel,
+    nonce: [u8; NONCE_BYTES],
 }
 
 /// Why two nodes do not talk.
@@ -64,7 +82,9 @@ impl fmt::Display for HandshakeError {
                 f,
                 "malformed handshake, the peer is not a Chronik node: {error}"
             ),
-            Self::NotProven => f.write_str("authentication failed: the cluster secrets differ"),
+            Self::NotProven => f.write_str(
+                "authentication failed: the cluster secrets differ; to add or change the secret of a running cluster, also set chronik.cluster.previous.secret",
+            ),
             Self::Refused(why) => f.write_str(why),
             Self::TimedOut => f.write_str("the handshake timed out"),
         }
@@ -116,32 +136,36 @@ pub(crate) async fn introduce(
         let mut r = Reader::new(said);
         check_version(r.u8()?)?;
         let peer = read_identity(&mut r)?;
-        r.take(16)?;
+        r.take(NONCE_BYTES)?;
         r.end()?;
-        secret
-            .mac(b"answerer", [&hello, said])
-            .verify_slice(proof)
-            .map_err(|_| HandshakeError::NotProven)?;
-        let proof = secret
-            .mac(b"caller", [&hello, said])
-            .finalize()
-            .into_bytes();
+        let is_proven = |key: &Key<'_>| {
+            let expected = key.mac(b"answerer", [&hello, said]);
+            expected.verify_slice(proof).is_ok()
+        };
+        let key = secret.keys().find(is_proven);
+        let key = key.ok_or(HandshakeError::NotProven)?;
+        let proof = key.mac(b"caller", [&hello, said]).finalize().into_bytes();
         frame::write(stream, &proof).await?;
         Ok(peer)
     })
     .await
 }
 
-/// Answers a hello. Returns who called, and what for.
+/// Runs the handshake as the accepting node.
 pub(crate) async fn welcome(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
     secret: &Secret,
     rng: &Rng,
-) -> Result<(Identity, Channel), HandshakeError> {
+) -> Result<Accepted, HandshakeError> {
     in_time(async {
         let hello = frame::read(stream, HELLO_BYTES_MAX).await?;
-        let (peer, to, channel) = read_hello(&hello)?;
+        let Hello {
+            peer,
+            to,
+            channel,
+            nonce,
+        } = read_hello(&hello)?;
         if let Err(why) = check(me, peer, to, channel) {
             return refuse(stream, why).await;
         }
@@ -150,14 +174,18 @@ pub(crate) async fn welcome(
         write_identity(&mut said, me);
         said.bytes.extend(secret.nonce(rng));
         let said = said.bytes;
-        let proof = secret.mac(b"answerer", [&hello, &said]).finalize();
+        let key = secret.key_for(&nonce);
+        let proof = key.mac(b"answerer", [&hello, &said]).finalize();
         frame::write(stream, &[&said[..], &proof.into_bytes()].concat()).await?;
         let proof = frame::read(stream, HELLO_BYTES_MAX).await?;
-        secret
-            .mac(b"caller", [&hello, &said])
+        key.mac(b"caller", [&hello, &said])
             .verify_slice(&proof)
             .map_err(|_| HandshakeError::NotProven)?;
-        Ok((peer, channel))
+        Ok(Accepted {
+            peer,
+            channel,
+            has_secret: key.is_secret(),
+        })
     })
     .await
 }
@@ -214,7 +242,7 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
     }
 }
 
-fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Channel), DecodeError> {
+fn read_hello(hello: &Bytes) -> Result<Hello, DecodeError> {
     let mut r = Reader::new(hello);
     check_version(r.u8()?)?;
     let channel = Channel::from_code(r.u8()?).ok_or(DecodeError::Invalid {
@@ -222,9 +250,14 @@ fn read_hello(hello: &Bytes) -> Result<(Identity, NodeId, Channel), DecodeError>
     })?;
     let peer = read_identity(&mut r)?;
     let to = r.node()?;
-    r.take(16)?;
+    let bytes = r.take(NONCE_BYTES)?;
     r.end()?;
-    Ok((peer, to, channel))
+    Ok(Hello {
+        peer,
+        to,
+        channel,
+        nonce: std::array::from_fn(|at| bytes[at]),
+    })
 }
 
 fn check_version(version: u8) -> Result<(), DecodeError> {
@@ -297,7 +330,7 @@ mod tests {
             let heard = welcome(&mut b, answerer.0, &theirs, &rng).await;
             drop(b);
             heard
-                .map(|(peer, _)| peer)
+                .map(|accepted| accepted.peer)
                 .map_err(|error| error.to_string())
         };
         tokio::join!(calling, answering)
@@ -315,11 +348,81 @@ mod tests {
         let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, Some(9)));
         for secrets in [("s", "t"), ("", "t"), ("s", "")] {
             let (called, answered) = meet((one, secrets.0), (two, secrets.1), 2).await;
-            assert_eq!(
-                called.unwrap_err(),
-                "authentication failed: the cluster secrets differ"
-            );
+            assert!(called.unwrap_err().contains("the cluster secrets differ"));
             assert!(answered.is_err());
+        }
+    }
+
+    /// Whether a secret was proven; `None` if the handshake fails. A node is `CURRENT[+PREVIOUS]`.
+    async fn has_secret(caller: &str, answerer: &str) -> Option<bool> {
+        let [ours, theirs] = [caller, answerer].map(|text| {
+            let mut keys = text.split('+').map(str::as_bytes);
+            Secret::new(keys.next().unwrap()).with_previous(keys.next())
+        });
+        let (one, two, rng) = (identity(1, 1, None), identity(2, 2, None), Rng::seeded(1));
+        let (mut a, mut b) = tokio::io::duplex(4096);
+        let calling = async {
+            let called = introduce(&mut a, one, ANY_NODE, Channel::Append, &ours, &rng).await;
+            drop(a);
+            called.is_ok()
+        };
+        let (called, accepted) = tokio::join!(calling, welcome(&mut b, two, &theirs, &rng));
+        assert_eq!(called, accepted.is_ok(), "{caller} to {answerer}");
+        accepted.ok().map(|accepted| accepted.has_secret)
+    }
+
+    #[tokio::test]
+    async fn nodes_that_are_one_restart_apart_in_a_rotation_connect_in_both_directions() {
+        for (one, other, expected) in [
+            ("old", "new+old", Some(true)),
+            ("new+old", "new+old", Some(true)),
+            ("new+old", "new", Some(true)),
+            ("old+new", "new+old", Some(true)),
+            ("", "new+", Some(false)),
+            ("new+", "new+", Some(true)),
+            ("new+", "new", Some(true)),
+            ("old", "new", None),
+            ("", "new+old", None),
+            ("other", "new+old", None),
+            ("other", "new+", None),
+        ] {
+            assert_eq!(has_secret(one, other).await, expected, "{one} {other}");
+            assert_eq!(has_secret(other, one).await, expected, "{other} {one}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_caller_of_release_0_1_0_is_accepted_with_the_previous_secret() {
+        let proof = |label: &[u8], hello: &[u8], said: &[u8]| {
+            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"old");
+            let tag = ring::hmac::sign(&key, &[label, hello, said].concat());
+            tag.as_ref().to_vec()
+        };
+        let hello: [&[u8]; 6] = [
+            &[1, 3],
+            &[0; 16],
+            &[0, 0, 0, 1],
+            &[1; 16],
+            &[0, 0, 0, 2],
+            &[7; 16],
+        ];
+        let hello = hello.concat();
+        for secret in [
+            Secret::new(b"old"),
+            Secret::new(b"new").with_previous(Some(b"old")),
+        ] {
+            let (mut a, mut b) = tokio::io::duplex(4096);
+            let calling = async {
+                frame::write(&mut a, &hello).await.unwrap();
+                let answer = frame::read(&mut a, HELLO_BYTES_MAX).await.unwrap();
+                let (said, theirs) = answer.split_at(53);
+                assert_eq!(theirs, proof(b"answerer", &hello, said));
+                let ours = proof(b"caller", &hello, said);
+                frame::write(&mut a, &ours).await.unwrap();
+            };
+            let (me, rng) = (identity(2, 2, None), Rng::seeded(1));
+            let ((), accepted) = tokio::join!(calling, welcome(&mut b, me, &secret, &rng));
+            assert_eq!(accepted.unwrap().peer, identity(1, 1, None));
         }
     }
 

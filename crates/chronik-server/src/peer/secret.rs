@@ -1,4 +1,11 @@
 //! The cluster secret, and the proofs of the handshake that are computed from it.
+//!
+//! ```text
+//! nonce: 12 unpredictable bytes, then the first 4 bytes of their HMAC under the current secret
+//! ```
+//! While the secret changes, a node also has the previous one. The accepting node sends its proof first,
+//! so it must choose a key: the current one if the caller's nonce was made with it, else the previous
+//! one. Release 0.1.0 sends 16 unpredictable bytes and never examines a nonce.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,36 +14,95 @@ use chronik_io::Rng;
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 
-/// What the nodes of a cluster know and nobody else.
+pub(super) const NONCE_BYTES: usize = 16;
+const RANDOM_BYTES: usize = 12;
+
+/// The secrets that a node accepts. An empty one stands for no secret.
 #[derive(Clone, Default)]
 pub(crate) struct Secret {
-    key: Arc<[u8]>,
+    current: Arc<[u8]>,
+    previous: Option<Arc<[u8]>>,
     /// The channel binding of one TLS connection; empty without TLS.
     binding: Vec<u8>,
 }
 
+/// One of the secrets, on one connection.
+#[derive(Clone, Copy)]
+pub(super) struct Key<'a> {
+    bytes: &'a [u8],
+    binding: &'a [u8],
+}
+
 impl Secret {
-    pub(crate) fn new(bytes: &[u8]) -> Self {
+    pub(crate) fn new(current: &[u8]) -> Self {
         Self {
-            key: bytes.into(),
-            binding: Vec::new(),
+            current: current.into(),
+            ..Self::default()
         }
+    }
+
+    /// Also accepts the secret that the cluster is changing from.
+    pub(crate) fn with_previous(mut self, previous: Option<&[u8]>) -> Self {
+        self.previous = previous.map(Arc::from);
+        self
     }
 
     /// The same secret, with proofs that are valid only on a TLS connection with this binding.
     pub(crate) fn bound_to(&self, binding: Vec<u8>) -> Self {
         Self {
-            key: Arc::clone(&self.key),
             binding,
+            ..self.clone()
         }
     }
 
-    pub(super) fn mac(&self, label: &[u8], parts: [&[u8]; 2]) -> Hmac<Sha256> {
+    /// The current key, then the previous one.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key<'_>> {
+        let all = std::iter::once(&self.current).chain(&self.previous);
+        all.map(|bytes| self.key(bytes))
+    }
+
+    /// The key that the caller with this nonce is expected to have.
+    pub(super) fn key_for(&self, nonce: &[u8; NONCE_BYTES]) -> Key<'_> {
+        let (random, hint) = nonce.split_at(RANDOM_BYTES);
+        let current = self.key(&self.current);
+        let hinted = current.mac(b"hint", [random, &[]]);
+        match &self.previous {
+            Some(previous) if hinted.verify_truncated_left(hint).is_err() => self.key(previous),
+            _ => current,
+        }
+    }
+
+    /// Cannot be predicted without the secret, whatever the source of `rng`.
+    pub(super) fn nonce(&self, rng: &Rng) -> [u8; NONCE_BYTES] {
+        let key = self.key(&self.current);
+        let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
+        let random = key.mac(b"nonce", [&a, &b]).finalize().into_bytes();
+        let random = &random[..RANDOM_BYTES];
+        let hint = key.mac(b"hint", [random, &[]]).finalize().into_bytes();
+        std::array::from_fn(|at| match at.checked_sub(RANDOM_BYTES) {
+            None => random[at],
+            Some(at) => hint[at],
+        })
+    }
+
+    fn key<'a>(&'a self, bytes: &'a [u8]) -> Key<'a> {
+        let binding = &self.binding;
+        Key { bytes, binding }
+    }
+}
+
+impl Key<'_> {
+    /// Whether a proof with this key shows anything: any process can compute one with the empty key.
+    pub(super) const fn is_secret(self) -> bool {
+        !self.bytes.is_empty()
+    }
+
+    pub(super) fn mac(self, label: &[u8], parts: [&[u8]; 2]) -> Hmac<Sha256> {
         let mut mac =
-            Hmac::<Sha256>::new_from_slice(&self.key).expect("HMAC takes keys of any length");
+            Hmac::<Sha256>::new_from_slice(self.bytes).expect("HMAC takes keys of any length");
         if !self.binding.is_empty() {
             mac.update(b"tls");
-            mac.update(&self.binding);
+            mac.update(self.binding);
         }
         mac.update(label);
         for part in parts {
@@ -44,16 +110,9 @@ impl Secret {
         }
         mac
     }
-
-    /// Not to be guessed without the secret, whatever the source of `rng`.
-    pub(super) fn nonce(&self, rng: &Rng) -> [u8; 16] {
-        let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
-        let mac = self.mac(b"nonce", [&a, &b]).finalize().into_bytes();
-        std::array::from_fn(|at| mac[at])
-    }
 }
 
-/// Never shown.
+/// Never shows a key.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")

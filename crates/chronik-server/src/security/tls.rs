@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_io::{Clock, task};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
-use chronik_tls::{Certificate, ClientAuth, Role, TlsContext, TlsSettings};
+use chronik_tls::{Certificate, Role, TlsContext, TlsSettings};
 use chronik_types::Principal;
 use prometheus_client::metrics::MetricType;
 
@@ -134,8 +134,8 @@ impl TlsListener {
             INTERNAL_LISTENER => Role::Peer,
             _ => Role::Server,
         };
-        let context = settings
-            .and_then(|settings| TlsContext::new(settings, client_auth(config, name), role));
+        let context =
+            settings.and_then(|settings| TlsContext::new(settings, config.client_auth(name), role));
         let mapping =
             PrincipalMapping::parse(config.listener_text(name, "ssl.principal.mapping.rules"));
         Ok(Self {
@@ -200,19 +200,5 @@ impl TlsListener {
         };
         tracing::warn!(event = "certificate_expiring", listener = %self.name, subject = certificate.subject(), "a TLS certificate of this node {when}; replace its file, which needs no restart");
         true
-    }
-}
-
-/// `ssl.client.auth` of a listener. Where clients log in otherwise, it needs the listener's prefix.
-pub(crate) fn client_auth(config: &NodeConfig, listener: &str) -> ClientAuth {
-    const NAME: &str = "ssl.client.auth";
-    let text = match listener == HTTP_LISTENER || config.protocol_of(listener).has_sasl() {
-        true => config.listener_override(listener, NAME).unwrap_or_default(),
-        false => config.listener_text(listener, NAME),
-    };
-    match text {
-        "required" => ClientAuth::Required,
-        "requested" => ClientAuth::Requested,
-        _ => ClientAuth::None,
     }
 }

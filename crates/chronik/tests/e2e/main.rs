@@ -39,6 +39,7 @@ mod tls;
 mod traffic;
 mod transactions;
 mod txn_commands;
+mod unenforced;
 mod verify;
 mod wire;
 #[cfg(target_os = "linux")]

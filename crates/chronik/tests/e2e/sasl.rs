@@ -1,8 +1,11 @@
 //! SASL logins on the wire: SCRAM and PLAIN, the first admin, sessions, and what stays secret.
 
+mod certificates;
 mod client;
 mod http;
+mod members;
 mod oauth;
+mod revocation;
 mod tokens;
 
 use std::path::Path;

@@ -2,7 +2,10 @@
 
 mod administration;
 mod connecting;
+mod security_check;
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
@@ -65,6 +68,12 @@ impl Secured {
 
     fn write(&self, file: &str, text: &str) {
         std::fs::write(self.dir.path().join(file), self.expand(text)).unwrap();
+        self.chmod(file, 0o600);
+    }
+
+    fn chmod(&self, file: &str, mode: u32) {
+        let mode = Permissions::from_mode(mode);
+        std::fs::set_permissions(self.dir.path().join(file), mode).unwrap();
     }
 
     fn read(&self, file: &str) -> String {

@@ -271,7 +271,7 @@ async fn https_has_its_own_key_store_whose_expiry_is_logged_and_whose_password_i
     let pki = init(dir.path(), "pki", &[]);
     let settings = [
         "chronik.http.tls=true",
-        "ssl.client.auth=required",
+        "ssl.client.auth=requested",
         "listener.name.chronik.http.ssl.key.password=never-shown",
         &format!(
             "listener.name.chronik.http.ssl.keystore.location={}",

@@ -4,7 +4,7 @@
 use chronik_settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
 use chronik_types::SecurityProtocol;
 
-use super::{CONTROLLER_NAMES, Translation, items};
+use super::{CONTROLLER_NAMES, LISTENERS, Translation, items, listener_name};
 
 pub(super) const INTER_BROKER_LISTENER: &str = "inter.broker.listener.name";
 pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
@@ -22,18 +22,35 @@ impl Translation<'_> {
         let inter_broker = inter_broker.map(|name| name.to_ascii_uppercase());
         let has_others =
             !(self.text("chronik.voters").is_empty() && self.text("chronik.join").is_empty());
+        let protocol_of = |name: &str| {
+            map.get(name)
+                .copied()
+                .or_else(|| SecurityProtocol::parse(name))
+        };
+        if has_others && self.get(INTERNAL_TLS).is_none() {
+            let has_tls = map.values().any(|protocol| protocol.has_tls());
+            for setting in [
+                INTER_BROKER_PROTOCOL,
+                INTER_BROKER_LISTENER,
+                CONTROLLER_NAMES,
+            ] {
+                let name = items(self.text(setting))
+                    .next()
+                    .map(str::to_ascii_uppercase);
+                if let Some(name) = name.filter(|name| protocol_of(name).is_none())
+                    && (has_tls || setting == INTER_BROKER_PROTOCOL)
+                {
+                    return Err(format!(
+                        "{setting}: {name} is neither a security protocol nor in {PROTOCOLS}, so the traffic between nodes might not be encrypted as intended; correct the name, or set {INTERNAL_TLS}"
+                    ));
+                }
+            }
+        }
         let names = std::iter::once(controller.clone())
             .chain(inter_broker)
             .filter(|_| has_others);
         let listeners: Vec<_> = names
-            .filter_map(|name| {
-                Some((
-                    map.get(&name)
-                        .copied()
-                        .or_else(|| SecurityProtocol::parse(&name))?,
-                    name,
-                ))
-            })
+            .filter_map(|name| Some((protocol_of(&name)?, name)))
             .collect();
         if let Some((_, name)) = listeners.iter().find(|(protocol, _)| protocol.has_sasl()) {
             self.remarks.push(format!(
@@ -61,9 +78,22 @@ impl Translation<'_> {
                 )
             )
         };
+        // A name without a prefix is the controller listener's if no other listener could use it.
+        let only_controller_has = |has: fn(SecurityProtocol) -> bool| {
+            let mut clients = items(self.text(LISTENERS)).map(listener_name);
+            protocol_of(&controller).is_some_and(has)
+                && !clients.any(|name| protocol_of(&name).is_some_and(has))
+        };
+        let has_own_sasl = only_controller_has(SecurityProtocol::has_sasl);
+        let has_own_tls = only_controller_has(SecurityProtocol::has_tls) && !has_others;
+        let is_removed = |name: &str| {
+            of_controller(name)
+                || (has_own_sasl && name.starts_with("sasl."))
+                || (has_own_tls && name == "ssl.client.auth")
+        };
         let removed: Vec<_> = self
             .given
-            .extract_if(.., |(name, ..)| of_controller(name))
+            .extract_if(.., |(name, ..)| is_removed(name))
             .collect();
         for (name, ..) in removed {
             self.note(format!(
@@ -75,6 +105,9 @@ impl Translation<'_> {
 
     /// Gives the internal listener the TLS settings of another one, unless it has its own.
     fn adopt_tls(&mut self, listener: &str, protocol: SecurityProtocol) {
+        if self.text(INTERNAL_TLS).eq_ignore_ascii_case("off") {
+            return;
+        }
         let source = self
             .get(PROTOCOLS)
             .map_or(super::Source::File, |(_, source)| source);

@@ -1,9 +1,10 @@
 //! AlterUserScramCredentials: v0. Sets and deletes SCRAM credentials.
 //!
 //! Behaviour: this node derives the stored keys, so the salted password goes no further. As in Kafka,
-//! a request may name each user only once.
+//! a request may name each user only once. Unlike in Kafka, deleting the last credential that a user can
+//! log in with also deletes the one of a disabled mechanism, and so the user and its tokens.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
@@ -72,8 +73,50 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
             credential: mechanism.map(derive),
         }
     });
+    let alterations: Vec<_> = deletions.chain(upsertions).collect();
+    // These go first: if the second change fails, the client repeats it and nothing is left behind.
+    let leftovers = leftovers(context, &alterations);
+    if !leftovers.is_empty() {
+        submit(context, leftovers).await?;
+    }
+    submit(context, alterations).await
+}
+
+/// The deletions of the credentials that would outlive their user's last usable one.
+fn leftovers(context: &Context, alterations: &[ScramAlteration]) -> Vec<ScramAlteration> {
+    let (sasl, image) = (&context.node.config.sasl, context.node.image());
+    let stored = image.credentials();
+    let mut named: BTreeMap<&str, usize> = BTreeMap::new();
+    for alteration in alterations {
+        *named.entry(&alteration.user).or_default() += 1;
+    }
+    let deletions = alterations.iter().filter(|one| one.credential.is_none());
+    let leftovers = deletions.filter_map(|deletion| {
+        let (user, deleted) = (&deletion.user, deletion.mechanism?);
+        let other = ScramMechanism::ALL.into_iter().find(|of| *of != deleted)?;
+        stored.scram(user, deleted).and(stored.scram(user, other))?;
+        let is_usable = |of| {
+            let mut listeners = sasl.listeners.values();
+            listeners.any(|own| sasl.password_mechanisms(own, stored, user).contains(&of))
+        };
+        // The controller refuses a user that is named twice.
+        (named[user.as_str()] == 1 && is_usable(deleted) && !is_usable(other)).then(|| {
+            ScramAlteration {
+                user: user.clone(),
+                mechanism: Some(other),
+                credential: None,
+            }
+        })
+    });
+    leftovers.collect()
+}
+
+async fn submit(
+    context: &Context,
+    alterations: Vec<ScramAlteration>,
+) -> ItemResult<Vec<(String, ItemResult<()>)>> {
     let request = ControllerRequest::AlterScramCredentials(AlterScramCredentials {
-        alterations: deletions.chain(upsertions).collect(),
+        alterations,
         decoy_key: keys::new_decoy_key(),
     });
     match context.submit(request, TIMEOUT_MS).await? {

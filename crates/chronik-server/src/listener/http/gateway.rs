@@ -12,6 +12,8 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
+use chronik_settings::HTTP_LISTENER;
+use chronik_tls::Credentials;
 use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::Pages;
@@ -46,6 +48,8 @@ pub struct ConsoleUser {
     identity: Identity,
     peer: SocketAddr,
     is_authenticated: bool,
+    /// The stores of the HTTP listener at the login, if the client presented a certificate.
+    stores: Option<Arc<Credentials>>,
 }
 
 impl Gateway {
@@ -78,15 +82,15 @@ impl Gateway {
             expiry: None,
         };
         let header = request.headers.get(AUTHORIZATION).filter(|_| is_required);
-        let identity = match (header, &client.certified) {
-            (Some(header), _) => match Box::pin(log_in(node, client.peer, header)).await {
+        let identity = match (header, client.certificate_login(node)) {
+            (Some(header), _) => match Box::pin(log_in(node, client, header)).await {
                 Ok(identity) => identity,
                 Err(failure @ Failure::Unavailable(_)) => {
                     return Err(LoginError::Unavailable(failure.to_string()));
                 }
                 Err(_) => return Err(LoginError::Rejected),
             },
-            (None, Some(principal)) => external(principal.clone()),
+            (None, Some(principal)) => external(principal),
             (None, None) if is_required => return Err(LoginError::Required),
             (None, None) => external(Principal::anonymous()),
         };
@@ -95,6 +99,7 @@ impl Gateway {
             identity,
             peer: client.peer,
             is_authenticated: is_required || client.certified.is_some(),
+            stores: client.certified.as_ref().and_then(|_| http_stores(node)),
         })
     }
 }
@@ -118,6 +123,16 @@ impl ConsoleUser {
         let (image, now) = (self.node.image(), self.node.env.clock.wall());
         self.identity.expiry.is_none_or(|expiry| now < expiry)
             && !self.identity.source.is_revoked(image.credentials(), now)
+            && !self.has_lost_trust()
+    }
+
+    /// Whether the trust store has lost an entry since a login with a certificate. The entry may be the
+    /// one that verified the certificate.
+    fn has_lost_trust(&self) -> bool {
+        let Some((then, now)) = self.stores.as_ref().zip(http_stores(&self.node)) else {
+            return false;
+        };
+        (then.trusted().iter()).any(|entry| !now.trusted().contains(entry))
     }
 
     /// The node that serves the console.
@@ -158,4 +173,8 @@ impl ConsoleUser {
         };
         Box::pin(async move { forwarded.send(&node, to).await })
     }
+}
+
+fn http_stores(node: &Broker) -> Option<Arc<Credentials>> {
+    Some(node.security.tls.context(HTTP_LISTENER)?.credentials())
 }

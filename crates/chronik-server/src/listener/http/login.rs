@@ -1,7 +1,8 @@
 //! The HTTP login, and the ACL checks of the pages.
 //!
 //! Once a client listener authenticates, every route but the probes needs Basic credentials, a Bearer
-//! token or a client certificate. Until then the client is `User:ANONYMOUS`, to which ACLs apply too.
+//! token or a client certificate, as far as a Kafka listener would accept them from the same client.
+//! Until then the client is `User:ANONYMOUS`, to which ACLs apply too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_settings::broker::BrokerSettings;
+use chronik_settings::{HTTP_LISTENER, HttpClient, HttpLogin};
 use chronik_types::Principal;
 
 use super::Pages;
@@ -39,6 +42,19 @@ impl Client {
         // A socket for both families has IPv4 addresses inside those of IPv6.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         Self { peer, certified }
+    }
+
+    /// The principal of its certificate, if that alone is a login.
+    pub(super) fn certificate_login(&self, node: &Broker) -> Option<Principal> {
+        let principal = self.certified.clone();
+        principal.filter(|_| self.logins(node).accepts_certificate)
+    }
+
+    fn logins<'a>(&self, node: &'a Broker) -> HttpLogin<'a> {
+        node.config.http_login(HttpClient {
+            is_remote: !self.peer.ip().is_loopback(),
+            has_certificate: self.certified.is_some(),
+        })
     }
 }
 
@@ -72,6 +88,32 @@ impl Viewer {
     }
 }
 
+/// Keeps an address that may have no Kafka connection away from the groups and the console. Probes and
+/// scrapers are no Kafka clients, so an allow list does not name them.
+pub(super) async fn check_address(
+    State(pages): State<Pages>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_excluded = |(node, client): (&Arc<Broker>, &Client)| {
+        let (image, config) = (&node.image(), &node.config);
+        let limits = BrokerSettings { image, config }.connection_limits(HTTP_LISTENER);
+        limits.of_address(client.peer.ip()) == Some(0)
+    };
+    if matches!(route(&request), "groups" | "api")
+        && (pages.node.get().zip(request.extensions().get())).is_some_and(is_excluded)
+    {
+        let text = "max.connections.per.ip allows this address no connection\n";
+        return (StatusCode::FORBIDDEN, text).into_response();
+    }
+    next.run(request).await
+}
+
+/// The first segment of the path.
+fn route(request: &Request) -> &str {
+    request.uri().path().split('/').nth(1).unwrap_or_default()
+}
+
 /// Adds a [`Viewer`] to the request. Without one, only a route that needs no login runs, or any
 /// route while the node starts; a page that needs a viewer then responds with 503.
 pub(super) async fn identify(
@@ -83,7 +125,7 @@ pub(super) async fn identify(
     let Some((node, client)) = pages.node.get().zip(client) else {
         return next.run(request).await;
     };
-    let route = request.uri().path().split('/').nth(1).unwrap_or_default();
+    let route = route(&request);
     let is_open = route == "metrics" && node.config.sasl.is_metrics_open;
     if is_open || matches!(route, "livez" | "readyz") {
         return next.run(request).await;
@@ -92,12 +134,14 @@ pub(super) async fn identify(
     let is_required = node.config.sasl.is_http_login_required;
     let header = request.headers().get(AUTHORIZATION).filter(|_| is_required);
     let principal = match header.cloned() {
-        Some(header) => match Box::pin(log_in(node, client.peer, &header)).await {
+        Some(header) => match Box::pin(log_in(node, &client, &header)).await {
             Ok(identity) => Some(identity.principal),
             Err(Failure::Unavailable(_)) => return unavailable(),
             Err(_) => return unauthorized(node),
         },
-        None => (client.certified).or_else(|| (!is_required).then(Principal::anonymous)),
+        None => client
+            .certificate_login(node)
+            .or_else(|| (!is_required).then(Principal::anonymous)),
     };
     match principal {
         Some(principal) if is_probe || node.wait_for_acls(&principal).await => {
@@ -117,9 +161,10 @@ pub(super) async fn identify(
 /// Checks an `Authorization` header; a failure is delayed like that of a SASL login.
 pub(super) async fn log_in(
     node: &Arc<Broker>,
-    peer: SocketAddr,
+    client: &Client,
     header: &HeaderValue,
 ) -> Result<Identity, Failure> {
+    let (peer, listeners) = (client.peer, client.logins(node).listeners);
     let received = node.env.clock.now();
     let text = header.to_str().unwrap_or_default();
     let (scheme, value) = text.split_once(' ').unwrap_or_default();
@@ -130,11 +175,12 @@ pub(super) async fn log_in(
     let (mechanism, outcome) = match basic {
         Some((_, "")) => ("Basic", Err(Failure::EmptyPassword)),
         Some((user, password)) => {
-            let identity = node.check_password(None, peer.ip(), user, password).await;
-            ("Basic", identity)
+            // The login can begin a console session, which must end when the password changes.
+            let identity = node.check_password(&listeners, peer.ip(), user, password, true);
+            ("Basic", identity.await)
         }
         None if scheme.eq_ignore_ascii_case("bearer") => {
-            ("Bearer", check_bearer(node, value.trim()).await)
+            ("Bearer", check_bearer(node, &listeners, value.trim()).await)
         }
         None => ("none", Err(Failure::Malformed)),
     };
@@ -154,10 +200,13 @@ pub(super) async fn log_in(
     outcome
 }
 
-/// Accepts a token that any listener with OAUTHBEARER accepts.
-async fn check_bearer(node: &Broker, token: &str) -> Result<Identity, Failure> {
-    let mut failure = Failure::UnsupportedMechanism;
+/// Accepts a token that one of these listeners accepts.
+async fn check_bearer(node: &Broker, listeners: &[&str], token: &str) -> Result<Identity, Failure> {
+    let mut failure = Failure::WeakerThanListeners;
     for listener in node.security.sasl.jwks.keys() {
+        if !listeners.contains(&listener.as_str()) {
+            continue;
+        }
         match node.check_bearer(listener, token).await {
             Ok(identity) => return Ok(identity),
             Err(_) if matches!(failure, Failure::Unavailable(_)) => {}

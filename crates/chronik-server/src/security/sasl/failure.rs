@@ -23,6 +23,8 @@ pub(crate) enum Failure {
     /// The client requested to act as another user.
     AuthorizationId,
     InvalidToken(TokenError),
+    /// No Kafka listener accepts this kind of credential from the HTTP client.
+    WeakerThanListeners,
     MechanismChanged,
     PrincipalChanged,
     Timeout,
@@ -49,7 +51,7 @@ impl Failure {
             | Self::Malformed
             | Self::PlainFields(_)
             | Self::MechanismChanged => "protocol_error",
-            Self::UnsupportedMechanism => "unsupported_mechanism",
+            Self::UnsupportedMechanism | Self::WeakerThanListeners => "unsupported_mechanism",
             Self::EmptyUser
             | Self::EmptyPassword
             | Self::InvalidCredentials
@@ -80,6 +82,7 @@ impl Failure {
             Self::MechanismChanged | Self::PrincipalChanged => failed(&self.to_string()),
             Self::UnexpectedRequest
             | Self::UnsupportedMechanism
+            | Self::WeakerThanListeners
             | Self::Malformed
             | Self::InvalidCredentials
             | Self::Timeout
@@ -100,6 +103,9 @@ impl fmt::Display for Failure {
                 "unexpected request before the SASL login was complete; check the client's security.protocol"
             }
             Self::UnsupportedMechanism => "the mechanism is not in sasl.enabled.mechanisms",
+            Self::WeakerThanListeners => {
+                "no Kafka listener accepts this login: it requires a client certificate too, or another mechanism"
+            }
             Self::Malformed | Self::PlainFields(_) => "malformed SASL message",
             Self::EmptyUser => "empty user name",
             Self::EmptyPassword => "empty password",

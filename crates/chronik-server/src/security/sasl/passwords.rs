@@ -53,17 +53,19 @@ impl PasswordChecker {
         }
     }
 
-    /// Returns the mechanism of the user's credential that the password matches. An unknown user
-    /// costs the same derivations as a wrong password.
+    /// Returns the one of `mechanisms` whose credential the password matches. An unknown user costs the
+    /// same derivations as a wrong password.
     pub(crate) async fn check(
         &self,
         stored: &Credentials,
+        mechanisms: &[ScramMechanism],
         address: IpAddr,
         user: &str,
         password: &str,
     ) -> Result<ScramMechanism, Failure> {
         let candidates: Vec<Candidate> = ScramMechanism::ALL
             .into_iter()
+            .filter(|mechanism| mechanisms.contains(mechanism))
             .filter(|mechanism| stored.users(*mechanism).next().is_some())
             .map(|mechanism| {
                 (
@@ -180,15 +182,21 @@ mod tests {
         let (checker, address) = (PasswordChecker::new(Clock::real()), [10, 0, 0, 1].into());
         let (old, new) = (with_password("old"), with_password("new"));
         assert_eq!(
-            checker.check(&old, address, "alice", "old").await,
+            checker
+                .check(&old, &[SHA512], address, "alice", "old")
+                .await,
             Ok(SHA512)
         );
         for (user, password) in [("alice", "old"), ("bob", "new")] {
-            let checked = checker.check(&new, address, user, password).await;
+            let checked = checker
+                .check(&new, &[SHA512], address, user, password)
+                .await;
             assert_eq!(checked, Err(Failure::InvalidCredentials));
         }
         assert_eq!(
-            checker.check(&new, address, "alice", "new").await,
+            checker
+                .check(&new, &[SHA512], address, "alice", "new")
+                .await,
             Ok(SHA512)
         );
     }
@@ -197,7 +205,8 @@ mod tests {
     async fn a_flood_fills_only_its_own_queue_and_does_not_delay_a_known_password() {
         let (checker, stored) = (PasswordChecker::new(Clock::real()), with_password("right"));
         let (flooder, other) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
-        let check = |address, password| checker.check(&stored, address, "alice", password);
+        let check =
+            |address, password| checker.check(&stored, &[SHA512], address, "alice", password);
         assert_eq!(check(flooder, "right").await, Ok(SHA512));
 
         let _busy = checker.worker.lock().await;

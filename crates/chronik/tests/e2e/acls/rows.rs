@@ -541,6 +541,8 @@ fn cluster_apis(t: &mut Table) {
     );
     t.add(0, alter, with!(RemoveRaftVoterRequest { voter_id: 99 }));
     t.add(0, describe, m::DescribeOperationsRequest::default());
+    let configs = &[cluster(DescribeConfigs)];
+    t.add(0, configs, m::DescribeSecurityRequest::default());
     t.add(
         0,
         alter,

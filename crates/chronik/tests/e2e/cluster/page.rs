@@ -107,7 +107,8 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
     let said = run(script.replace("stop new\n", &format!("{refused}stop new\n")));
     // One client on each listener, and neither saw a failed write.
     for (text, count) in [
-        (": healthy\n", 10),
+        (": healthy\n", 16),
+        ("\nno findings\n", 1),
         (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
         ("passed: no anomaly", 2),
         ("chronik: cannot reach a broker", 1),

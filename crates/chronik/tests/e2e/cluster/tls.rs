@@ -16,7 +16,8 @@ fn configure(cluster: &mut Cluster, id: usize, mode: &str, keystore: &Path, pki:
     launcher.setting("chronik.internal.tls", mode);
     launcher.setting("ssl.keystore.location", keystore);
     launcher.setting("ssl.truststore.location", pki.join("ca.pem"));
-    launcher.setting("ssl.client.auth", "required");
+    let client_auth = if mode == "off" { "none" } else { "required" };
+    launcher.setting("ssl.client.auth", client_auth);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

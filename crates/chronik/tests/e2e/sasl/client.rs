@@ -179,9 +179,14 @@ impl Client {
     /// Sets a user's SCRAM-SHA-256 password, or deletes the credential.
     #[track_caller]
     pub(super) fn set_password(&mut self, user: &str, password: Option<&str>) {
+        self.set_credential(SHA256, user, password);
+    }
+
+    #[track_caller]
+    pub(super) fn set_credential(&mut self, of: &str, user: &str, password: Option<&str>) {
         use m::alter_user_scram_credentials_request as alter;
         let mut request = m::AlterUserScramCredentialsRequest::default();
-        let (name, mechanism) = (user.into(), 1);
+        let (name, mechanism) = (user.into(), if of == SHA256 { 1 } else { 2 });
         match password {
             None => (request.deletions).push(alter::ScramCredentialDeletion { name, mechanism }),
             Some(password) => request.upsertions.push(alter::ScramCredentialUpsertion {
@@ -189,7 +194,7 @@ impl Client {
                 mechanism,
                 iterations: 4096,
                 salt: "0123456789abcdef".into(),
-                salted_password: salted(SHA256, password, b"0123456789abcdef", 4096).into(),
+                salted_password: salted(of, password, b"0123456789abcdef", 4096).into(),
             }),
         }
         let mut submit = || self.call(&request, 0).unwrap().results[0].error_code;

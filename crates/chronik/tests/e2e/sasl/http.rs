@@ -29,7 +29,7 @@ pub(super) fn status(node: &Node, path: &str, authorization: &str) -> u16 {
     get(node, path, authorization)[9..12].parse().unwrap()
 }
 
-fn basic(user: &str, password: &str) -> String {
+pub(super) fn basic(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 

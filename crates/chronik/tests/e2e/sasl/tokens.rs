@@ -5,11 +5,11 @@ use m::create_delegation_token_request::CreatableRenewers;
 use super::http::{AUTHORIZER, allow};
 use super::*;
 
-const KEY: &str = "delegation.token.secret.key";
+pub(super) const KEY: &str = "delegation.token.secret.key";
 
 type Token = m::CreateDelegationTokenResponse;
 
-fn create(client: &mut Client, owner: Option<&str>, max_lifetime_ms: i64) -> Token {
+pub(super) fn create(client: &mut Client, owner: Option<&str>, max_lifetime_ms: i64) -> Token {
     let request = m::CreateDelegationTokenRequest {
         owner_principal_type: owner.map(|_| "User".into()),
         owner_principal_name: owner.map(Into::into),
@@ -36,7 +36,7 @@ fn visible(client: &mut Client) -> Vec<String> {
     tokens.iter().map(|t| t.token_id.to_string()).collect()
 }
 
-fn with_token(node: &Node, mechanism: &str, token: &Token) -> Result<Client, Refusal> {
+pub(super) fn with_token(node: &Node, mechanism: &str, token: &Token) -> Result<Client, Refusal> {
     let mut client = connect(node);
     client.token(mechanism, &token.token_id, &token.hmac)?;
     Ok(client)

@@ -1,0 +1,176 @@
+//! `chronik security check`: every way into a running cluster, what each requires, and what is weak.
+//!
+//! Each node reports on itself. One that cannot is a finding, so that a silent node never passes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError};
+use chronik_protocol::generated::DescribeSecurityResponse as Report;
+use chronik_types::{ErrorCode, NodeId};
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::cluster::{self, explain};
+use super::load_test::{failure, option, value};
+use super::output::{self, node_ids, printable, table};
+use super::time::{parse_duration, rfc3339};
+use super::{Failure, Outcome};
+
+/// The nodes that have a finding, by its code and message.
+type Findings = BTreeMap<(String, String), Vec<NodeId>>;
+
+pub(crate) fn command() -> Command {
+    let check = Command::new("check")
+        .about("List every way into the cluster, what each requires, and what is weak or expires soon")
+        .after_help("Needs DescribeConfigs and Describe on the cluster. Exits with code 1 if there is a finding.")
+        .arg(
+            option("expires-within", "DURATION", "Report the certificates that expire within this time")
+                .value_parser(parse_duration)
+                .default_value("30d"),
+        );
+    Command::new("security")
+        .about("Check how a running cluster is secured")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(cluster::with_json_and_bootstrap(check))
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let (_, args) = args.subcommand().expect("clap requires a subcommand");
+    cluster::run(check(args))
+}
+
+async fn check(args: &ArgMatches) -> Outcome {
+    let client = cluster::connect(args).await?;
+    let (reports, findings) = collect(&client, value(args, "expires-within")).await?;
+    output::result(
+        args,
+        &to_json(&reports, &findings),
+        &to_text(&reports, &findings),
+    )?;
+    match findings.len() {
+        0 => Ok(()),
+        1 => Err(failure("1 finding")),
+        count => Err(failure(format!("{count} findings"))),
+    }
+}
+
+async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Findings), Failure> {
+    // Metadata leaves out the nodes that are fenced, or lack the listener of this connection.
+    let nodes = client.poll_operations(false).await.map_err(explain)?.nodes;
+    let (known, mut reports, mut findings) = (client.cluster(), Vec::new(), Findings::new());
+    for node in nodes.keys() {
+        let mut add = |code: &str, message: String| {
+            let nodes = findings.entry((code.to_owned(), message)).or_default();
+            nodes.push(*node);
+        };
+        let Some(broker) = known.brokers.get(node) else {
+            add(
+                "not_checked",
+                "the node is down, or lacks the listener of this connection".to_owned(),
+            );
+            continue;
+        };
+        match client.security_report_at(&broker.addr, warning).await {
+            Ok(report) => {
+                for finding in &report.findings {
+                    add(&finding.code, finding.message.to_string());
+                }
+                reports.push(report);
+            }
+            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(explain(error));
+            }
+            Err(ClientError::Closed { .. }) => {
+                add(
+                    "not_checked",
+                    "the node closed the connection; upgrade it if it runs release 0.1.0"
+                        .to_owned(),
+                );
+            }
+            Err(error) => add("not_checked", cluster::words(&error)),
+        }
+    }
+    Ok((reports, findings))
+}
+
+fn to_text(reports: &[Report], findings: &Findings) -> String {
+    let (mut entries, mut certificates) = (Vec::new(), Vec::new());
+    for report in reports {
+        let node = report.node_id.to_string();
+        let row = |cells: &[&str]| -> Vec<_> {
+            let cells = std::iter::once(node.as_str()).chain(cells.iter().copied());
+            cells.map(str::to_owned).collect()
+        };
+        for one in &report.entry_points {
+            let tls = if one.encrypted { "yes" } else { "no" };
+            entries.push(row(&[
+                &one.kind,
+                &one.name,
+                &one.address,
+                tls,
+                &one.requires,
+            ]));
+        }
+        for one in &report.certificates {
+            let expiry = rfc3339(one.expiry_ms);
+            certificates.push(row(&[&one.listener, &one.store, &expiry, &one.subject]));
+        }
+    }
+    let mut parts = vec![table(
+        &["NODE", "KIND", "NAME", "ADDRESS", "TLS", "REQUIRES"],
+        &[],
+        entries,
+    )];
+    if !certificates.is_empty() {
+        let header = ["NODE", "LISTENER", "STORE", "FIRST EXPIRY", "SUBJECT"];
+        parts.push(table(&header, &[], certificates));
+    }
+    let lines = findings.iter().map(|((code, message), nodes)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        let (nodes, message) = (node_ids(nodes.iter().copied()), printable(message));
+        format!("{code} ({noun} {nodes}): {message}")
+    });
+    parts.push(match findings.is_empty() {
+        true => "no findings".to_owned(),
+        false => lines.collect::<Vec<_>>().join("\n"),
+    });
+    parts.join("\n\n")
+}
+
+fn to_json(reports: &[Report], findings: &Findings) -> Value {
+    let nodes = reports.iter().map(|report| {
+        let entries = report.entry_points.iter().map(|one| {
+            json!({
+                "kind": &*one.kind,
+                "name": &*one.name,
+                "address": &*one.address,
+                "tls": one.encrypted,
+                "requires": &*one.requires,
+            })
+        });
+        let certificates = report.certificates.iter().map(|one| {
+            json!({
+                "listener": &*one.listener,
+                "store": &*one.store,
+                "subject": &*one.subject,
+                "expiry_ms": one.expiry_ms,
+            })
+        });
+        json!({
+            "node_id": report.node_id,
+            "entry_points": entries.collect::<Value>(),
+            "certificates": certificates.collect::<Value>(),
+        })
+    });
+    let listed = findings.iter().map(|((code, message), nodes)| {
+        let nodes: Value = nodes.iter().map(|node| node.get()).collect();
+        json!({ "code": code, "message": message, "nodes": nodes })
+    });
+    json!({
+        "passed": findings.is_empty(),
+        "nodes": nodes.collect::<Value>(),
+        "findings": listed.collect::<Value>(),
+    })
+}

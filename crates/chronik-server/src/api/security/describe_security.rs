@@ -1,0 +1,127 @@
+//! DescribeSecurity: v0, Chronik's own. This node's entry points, certificates and weaknesses.
+//!
+//! Behaviour: a certificate is a finding if it expires within the request's time. Release 0.1.0 closes
+//! the connection.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use chronik_controller::acl::AclOperation;
+use chronik_io::task;
+use chronik_protocol::generated::DescribeSecurityRequest as Request;
+use chronik_protocol::generated::describe_security_response::{
+    DescribeSecurityResponse as Response, DescribedCertificate, DescribedEntryPoint,
+    DescribedFinding,
+};
+use chronik_settings::EntryPoint;
+use chronik_tls::Certificate;
+
+use super::super::{Access, Context, Handled, Handler, message};
+use crate::broker::Broker;
+
+const DAY_MS: i64 = 86_400_000;
+
+pub(in crate::api) struct DescribeSecurity;
+
+impl Handler for DescribeSecurity {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> =
+        Access::cluster(AclOperation::DescribeConfigs, |_, _, error| Response {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..Response::default()
+        });
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let node = &context.node;
+        let (config, has_internal) = (Arc::clone(&node.config), node.addresses.internal.is_some());
+        let weaknesses = task::blocking(move || config.weaknesses(has_internal)).await;
+        let weaknesses = weaknesses.into_iter().map(|weakness| DescribedFinding {
+            code: weakness.code.into(),
+            message: weakness.message.into(),
+        });
+        let (certificates, now) = (certificates(node), node.env.clock.wall().as_millis());
+        let expiring = certificates
+            .iter()
+            .filter_map(|one| expiry(one, now, request.expiry_warning_ms));
+        let findings = weaknesses.chain(expiring).collect();
+        let entry_points = node.config.entry_points(has_internal).into_iter();
+        Response {
+            node_id: node.config.node_id.get(),
+            entry_points: entry_points.map(describe).collect(),
+            certificates,
+            findings,
+            ..Response::default()
+        }
+        .into()
+    }
+}
+
+fn describe(entry: EntryPoint) -> DescribedEntryPoint {
+    DescribedEntryPoint {
+        kind: entry.kind.into(),
+        name: entry.name.into(),
+        address: entry.address.address().into(),
+        encrypted: entry.is_encrypted,
+        requires: entry.requires.into(),
+    }
+}
+
+/// The certificate that expires first, for each store in use.
+fn certificates(node: &Broker) -> Vec<DescribedCertificate> {
+    let mut described = Vec::new();
+    for listener in node.config.tls_listeners() {
+        let Some(context) = node.security.tls.context(listener) else {
+            continue;
+        };
+        let stores = context.credentials();
+        for (store, entries) in [
+            ("keystore", stores.chain()),
+            ("truststore", stores.trusted()),
+        ] {
+            let parsed = entries.iter().filter_map(|der| Certificate::parse(der));
+            let first = parsed.min_by_key(Certificate::not_after);
+            described.extend(first.map(|first| DescribedCertificate {
+                listener: listener.into(),
+                store: store.into(),
+                subject: first.subject().into(),
+                expiry_ms:
+                    i64::try_from(first.not_after().saturating_mul(1000)).unwrap_or(i64::MAX),
+            }));
+        }
+    }
+    described
+}
+
+fn expiry(
+    certificate: &DescribedCertificate,
+    now: i64,
+    warning_ms: i64,
+) -> Option<DescribedFinding> {
+    let (code, when) = match certificate.expiry_ms.saturating_sub(now) {
+        ..0 => ("certificate_expired", "has expired".to_owned()),
+        left if left > warning_ms => return None,
+        ..DAY_MS => ("certificate_expiring", "expires within a day".to_owned()),
+        left => (
+            "certificate_expiring",
+            format!("expires in {} days", left / DAY_MS),
+        ),
+    };
+    let DescribedCertificate {
+        listener,
+        store,
+        subject,
+        ..
+    } = certificate;
+    let message = format!(
+        "{} in the {} of the listener {} {when}; replace the file, which needs no restart",
+        subject.as_str(),
+        store.as_str(),
+        listener.as_str()
+    );
+    Some(DescribedFinding {
+        code: code.into(),
+        message: message.into(),
+    })
+}

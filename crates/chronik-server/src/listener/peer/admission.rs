@@ -1,0 +1,129 @@
+//! Decides what a connection that has proven no cluster secret may do.
+//!
+//! Such connections exist only on loopback. A cluster that is open to every client admits them all. One
+//! that restricts its clients, or is getting a secret, serves only those that name an existing member.
+//! Absent: a proof of that name, which needs the secret.
+
+use chronik_controller::MetadataImage;
+use chronik_raft::{Member, QuorumState};
+use chronik_types::SecurityProtocol;
+
+use super::Services;
+use crate::peer::PeerApiKey;
+use crate::peer::handshake::Accepted;
+
+/// How this node regards a connection's caller. It changes with the metadata.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Standing {
+    /// It has proven the secret, needs none, or is a member.
+    Admitted,
+    /// This node has no metadata log yet, so it knows no members.
+    Undecided,
+    NotMember,
+}
+
+impl Standing {
+    pub(super) fn of(services: &Services, accepted: &Accepted) -> Self {
+        if accepted.has_secret {
+            return Self::Admitted;
+        }
+        let (config, image) = (
+            &services.broker.config,
+            services.raft.image().borrow().clone(),
+        );
+        let is_guarded =
+            !config.cluster_secret.is_empty() || config.restricts_clients() || has_sasl(&image);
+        let member = accepted.peer.member;
+        match !is_guarded || is_registered(&image, member) {
+            true => Self::Admitted,
+            false => Self::in_quorum(&services.raft.metrics(), member),
+        }
+    }
+
+    fn in_quorum(quorum: &QuorumState, member: Member) -> Self {
+        // A node that replays the log from its start has not seen its leader become a member yet.
+        let mut known = quorum.members.iter().map(|known| known.member);
+        let is_known = quorum.leadership.leader == Some(member) || known.any(|m| m == member);
+        // The zero directory holds the place of a voter that was absent when the cluster formed.
+        if is_known && !member.directory_id.get().is_zero() {
+            Self::Admitted
+        } else if quorum.members.is_empty() {
+            Self::Undecided
+        } else {
+            Self::NotMember
+        }
+    }
+
+    /// Whether a request is served. An introduction only reads, and the voters need it to form a cluster.
+    pub(super) const fn permits(self, key: Option<PeerApiKey>) -> bool {
+        matches!(
+            (self, key),
+            (Self::Admitted, _)
+                | (_, Some(PeerApiKey::Introduce))
+                | (
+                    Self::Undecided,
+                    Some(PeerApiKey::Form | PeerApiKey::Raft(_))
+                )
+        )
+    }
+}
+
+/// Why a node without the secret is refused, for both logs.
+pub(super) fn refusal(member: Member) -> String {
+    format!(
+        "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with --cluster-secret-file"
+    )
+}
+
+fn is_registered(image: &MetadataImage, member: Member) -> bool {
+    let broker = image.broker(member.node_id);
+    broker.is_some_and(|broker| broker.directory_id == member.directory_id)
+}
+
+/// Whether any node of the cluster has a SASL listener.
+fn has_sasl(image: &MetadataImage) -> bool {
+    let sasl = [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl];
+    let mut listeners = image.brokers().flat_map(|broker| broker.listeners.iter());
+    listeners.any(|listener| {
+        sasl.iter()
+            .any(|of| *of as i16 == listener.security_protocol)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_raft::RpcKind;
+
+    use super::*;
+    use crate::metadata::membership::tests::{member, quorum};
+
+    #[test]
+    fn a_member_is_known_by_its_node_id_and_its_directory() {
+        let mut known = quorum(&[(1, 1, true, 9), (2, 0, true, 0), (4, 4, false, 9)]);
+        known.leadership.leader = Some(member(5, 5));
+        for (claimed, standing) in [
+            (member(1, 1), Standing::Admitted),
+            (member(4, 4), Standing::Admitted),
+            (member(5, 5), Standing::Admitted),
+            (member(1, 11), Standing::NotMember),
+            (member(2, 0), Standing::NotMember),
+            (member(9, 9), Standing::NotMember),
+        ] {
+            assert_eq!(Standing::in_quorum(&known, claimed), standing, "{claimed}");
+        }
+        let undecided = Standing::in_quorum(&quorum(&[]), member(1, 1));
+        assert_eq!(undecided, Standing::Undecided);
+    }
+
+    #[test]
+    fn other_callers_may_only_introduce_themselves_or_form_a_cluster_with_an_empty_node() {
+        let permitted = |standing: Standing| -> Vec<_> {
+            let keys = (0..=u16::MAX).filter_map(PeerApiKey::from_code);
+            keys.filter(|key| standing.permits(Some(*key))).collect()
+        };
+        assert_eq!(permitted(Standing::NotMember), [PeerApiKey::Introduce]);
+        let mut forming = RpcKind::ALL.map(PeerApiKey::Raft).to_vec();
+        forming.extend([PeerApiKey::Introduce, PeerApiKey::Form]);
+        assert_eq!(permitted(Standing::Undecided), forming);
+    }
+}

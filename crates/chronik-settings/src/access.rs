@@ -1,0 +1,168 @@
+//! What the listeners require of a client, and what the HTTP listener accepts as a consequence.
+//!
+//! HTTP accepts a password or a token only where a Kafka listener would accept it from the same client.
+
+use chronik_tls::ClientAuth;
+
+use super::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
+
+pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
+const TRUST_STORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+
+/// What the connection shows of an HTTP client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HttpClient {
+    /// Whether its address is not a loopback address.
+    pub is_remote: bool,
+    /// Whether it has presented a certificate that the HTTP listener trusts.
+    pub has_certificate: bool,
+}
+
+/// How an HTTP client may log in.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HttpLogin<'a> {
+    /// The SASL listeners whose passwords and tokens are accepted.
+    pub listeners: Vec<&'a str>,
+    /// Whether the certificate alone is a login.
+    pub accepts_certificate: bool,
+}
+
+impl NodeConfig {
+    /// Whether a client listener, the internal one or the HTTP one has TLS.
+    pub fn has_tls(&self, listener: &str) -> bool {
+        match listener {
+            INTERNAL_LISTENER => self.internal_tls != InternalTls::Off,
+            HTTP_LISTENER => self.http_tls && self.http.is_some(),
+            _ => self.protocol_of(listener).has_tls(),
+        }
+    }
+
+    /// The names of the listeners that have TLS.
+    pub fn tls_listeners(&self) -> impl Iterator<Item = &str> {
+        let clients = self.listeners.iter().map(|listener| listener.name.as_str());
+        let all = clients.chain([INTERNAL_LISTENER, HTTP_LISTENER]);
+        all.filter(|name| self.has_tls(name))
+    }
+
+    /// `ssl.client.auth` of a listener. Where clients log in otherwise, it needs the listener's prefix.
+    pub fn client_auth(&self, listener: &str) -> ClientAuth {
+        let text = match listener == HTTP_LISTENER || self.protocol_of(listener).has_sasl() {
+            true => self.listener_override(listener, CLIENT_AUTH),
+            false => Some(self.listener_text(listener, CLIENT_AUTH)),
+        };
+        match text.filter(|_| self.has_tls(listener)) {
+            Some("required") => ClientAuth::Required,
+            Some("requested") => ClientAuth::Requested,
+            _ => ClientAuth::None,
+        }
+    }
+
+    /// Whether a client listener serves clients that have neither logged in nor shown a certificate.
+    pub fn is_anonymous(&self, listener: &str) -> bool {
+        !self.protocol_of(listener).has_sasl() && self.client_auth(listener) != ClientAuth::Required
+    }
+
+    /// Whether a listener authenticates its clients, or ACLs limit them.
+    pub const fn restricts_clients(&self) -> bool {
+        self.sasl.is_http_login_required || self.authorizer.is_some()
+    }
+
+    /// The logins that the HTTP listener accepts from a client.
+    pub fn http_login(&self, client: HttpClient) -> HttpLogin<'_> {
+        let has_sasl = |name: &str| self.protocol_of(name).has_sasl();
+        let identifies = |own: &&Endpoint| {
+            has_sasl(&own.name) || self.client_auth(&own.name) != ClientAuth::None
+        };
+        let mut reachable: Vec<_> = self.listeners.iter().filter(identifies).collect();
+        // A listener on loopback must not weaken what the others require of other machines.
+        if client.is_remote && reachable.iter().any(|own| !own.is_loopback()) {
+            reachable.retain(|own| !own.is_loopback());
+        }
+        let names = || reachable.iter().copied().map(|own| own.name.as_str());
+        let needs_certificate = |name: &str| self.client_auth(name) == ClientAuth::Required;
+        let is_certified = |name: &str| client.has_certificate && self.shares_trust_with_http(name);
+        let is_satisfied =
+            |name: &&str| has_sasl(name) && (!needs_certificate(name) || is_certified(name));
+        HttpLogin {
+            listeners: names().filter(is_satisfied).collect(),
+            accepts_certificate: match names().any(needs_certificate) {
+                true => names().any(|name| !has_sasl(name) && is_certified(name)),
+                false => client.has_certificate,
+            },
+        }
+    }
+
+    /// Whether a certificate that the HTTP listener has verified counts for a client listener: both have
+    /// the same trust store, or the operator has chosen one for HTTP.
+    fn shares_trust_with_http(&self, listener: &str) -> bool {
+        let is_chosen = |name: &&str| self.listener_override(HTTP_LISTENER, name).is_some();
+        let is_same = |name: &&str| {
+            self.listener_text(HTTP_LISTENER, name) == self.listener_text(listener, name)
+        };
+        TRUST_STORES.iter().any(is_chosen) || TRUST_STORES.iter().all(is_same)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::resolve;
+
+    /// For a remote client without and with a certificate: the listeners, and `certificate`.
+    fn logins(settings: &str) -> [String; 2] {
+        let config = resolve(settings).unwrap();
+        [false, true].map(|has_certificate| {
+            let mut login = config.http_login(HttpClient {
+                is_remote: true,
+                has_certificate,
+            });
+            login
+                .listeners
+                .extend(login.accepts_certificate.then_some("certificate"));
+            login.listeners.join(",")
+        })
+    }
+
+    #[test]
+    fn http_requires_what_the_weakest_reachable_listener_requires() {
+        let both = "listener.name.sasl_ssl.ssl.client.auth=required";
+        let own_store = "listener.name.sasl_ssl.ssl.truststore.location=clients.pem";
+        let http_store =
+            "listener.name.chronik.http.ssl.truststore.location=staff.pem chronik.http.tls=true";
+        let mutual = "ssl.client.auth=required";
+        for (listeners, settings, expected) in [
+            (
+                "SASL_SSL://:1",
+                &[][..],
+                ["SASL_SSL", "SASL_SSL,certificate"],
+            ),
+            (
+                "SASL_SSL://localhost:1",
+                &[],
+                ["SASL_SSL", "SASL_SSL,certificate"],
+            ),
+            ("SASL_SSL://:1", &[both], ["", "SASL_SSL"]),
+            ("SASL_SSL://:1,PLAINTEXT://:2", &[both], ["", "SASL_SSL"]),
+            (
+                "SASL_SSL://:1,SASL_PLAINTEXT://localhost:2",
+                &[both],
+                ["", "SASL_SSL"],
+            ),
+            ("SASL_SSL://:1", &[both, own_store], ["", ""]),
+            (
+                "SASL_SSL://:1",
+                &[both, own_store, http_store],
+                ["", "SASL_SSL"],
+            ),
+            ("SSL://:1", &[mutual], ["", "certificate"]),
+            (
+                "SASL_SSL://:1,SSL://:2",
+                &[both, mutual],
+                ["", "SASL_SSL,certificate"],
+            ),
+        ] {
+            let settings = format!("listeners={listeners} {}", settings.join(" "));
+            assert_eq!(logins(&settings), expected, "{settings}");
+        }
+    }
+}

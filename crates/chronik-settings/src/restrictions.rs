@@ -1,0 +1,217 @@
+//! The settings that restrict access, and the names that were meant as one of them but do nothing.
+//!
+//! A Kafka file, a variable or a dynamic configuration may have names that a node does not read. They
+//! get a warning, unless ignoring them would leave the node more open than it was meant to be.
+
+use chronik_controller::broker_config::broker_effect;
+use chronik_controller::topic_config::Effect;
+
+use super::access::CLIENT_AUTH;
+use super::listeners::PROTOCOLS;
+use super::{SETTINGS, Setting};
+
+/// Kafka's plug-ins that refuse requests.
+const POLICIES: [&str; 2] = [
+    "create.topic.policy.class.name",
+    "alter.config.policy.class.name",
+];
+/// The first words of names that have a setting's name behind a wrong prefix; `cfg` is Bitnami's.
+const PREFIXES: [&str; 5] = ["cfg", "chronik", "kafka", "listener", "listeners"];
+/// Closer than the hint for other unknown names, because a false match stops a node.
+const EDITS_MAX: usize = 2;
+
+/// Whether the setting with this value keeps some client or node out.
+pub(crate) fn restricts(name: &str, value: &str) -> bool {
+    let value = value.trim().to_ascii_lowercase();
+    match name {
+        _ if value.is_empty() => false,
+        CLIENT_AUTH => !matches!(&*value, "none" | "requested" | "false"),
+        // Kafka's default map names every protocol.
+        PROTOCOLS => value
+            .split(',')
+            .filter_map(|item| item.split_once(':'))
+            .any(|(name, protocol)| {
+                name.trim() != protocol.trim() && protocol.trim() != "plaintext"
+            }),
+        "listeners" => value.contains("ssl") || value.contains("sasl"),
+        "allow.everyone.if.no.acl.found" | "chronik.http.metrics.open" => value == "false",
+        "chronik.internal.tls" | "chronik.http.tls" => !matches!(&*value, "off" | "false"),
+        "chronik.console.mode" => value != "read-write",
+        "connections.max.reauth.ms" => value != "0",
+        "ssl.principal.mapping.rules" => value != "default",
+        "authorizer.class.name"
+        | "chronik.cluster.secret"
+        | "chronik.cluster.secret.file"
+        | "max.connection.creation.rate"
+        | "max.connections"
+        | "max.connections.per.ip"
+        | "sasl.enabled.mechanisms"
+        | "sasl.oauthbearer.expected.audience"
+        | "sasl.oauthbearer.expected.issuer"
+        | "sasl.server.callback.handler.class"
+        | "ssl.cipher.suites"
+        | "ssl.enabled.protocols" => true,
+        _ => false,
+    }
+}
+
+/// Refuses a name that a node does not read, if it was meant to restrict access. The error never
+/// repeats the value.
+pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> {
+    if POLICIES.contains(&name) && !value.trim().is_empty() {
+        return Err("this policy would not be enforced, because Chronik loads no Java classes; remove the setting, and restrict these requests with ACLs".to_owned());
+    }
+    if matches!(broker_effect(name), Some(Effect::None(_))) {
+        return Ok(());
+    }
+    match meant(name).filter(|meant| restricts(meant, value)) {
+        Some(meant) => Err(format!(
+            "unknown setting, and without it access would not be restricted; did you mean {meant}? Correct the name, or remove the setting"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a dynamic broker configuration that seems to secure a node, but would only be stored. The
+/// controller refuses those that Kafka has.
+pub fn check_dynamic_restriction(name: &str, value: &str) -> Result<(), String> {
+    let is_static = |row: &Setting| {
+        let starts = [
+            "chronik.cluster.",
+            "chronik.console.",
+            "chronik.http.",
+            "chronik.internal.",
+        ];
+        starts.iter().any(|start| row.name.starts_with(start))
+            || (row.is_per_listener() && !row.name.starts_with("max.connection"))
+    };
+    match Setting::find(name) {
+        _ if broker_effect(name) == Some(Effect::AtStart) => Ok(()),
+        Some(row) if is_static(row) => {
+            Err("a node reads it only at its start; set it in the node's configuration".to_owned())
+        }
+        Some(_) => Ok(()),
+        None if broker_effect(name).is_some() => Ok(()),
+        None => check_unknown_restriction(name, value),
+    }
+}
+
+/// The setting that a name misspells, also behind a wrong prefix or without `chronik.`.
+fn meant(name: &str) -> Option<&'static str> {
+    let name = Setting::scope(name);
+    let has_prefix = name
+        .split_once('.')
+        .is_some_and(|(first, _)| PREFIXES.contains(&first));
+    let dots = name.match_indices('.').filter(|_| has_prefix);
+    let mut spellings = std::iter::once(name.as_str()).chain(dots.map(|(at, _)| &name[at + 1..]));
+    spellings.find_map(|spelling| {
+        let forms = SETTINGS.iter().flat_map(|row| {
+            [row.name, row.name.trim_start_matches("chronik.")].map(|form| (form, row.name))
+        });
+        // A client chooses the name, and a distance takes time for each of its bytes.
+        let near = forms.filter(|(form, _)| form.len().abs_diff(spelling.len()) <= EDITS_MAX);
+        let distances = near.map(|(form, name)| (strsim::osa_distance(form, spelling), name));
+        let (edits, nearest) = distances.min()?;
+        (edits <= EDITS_MAX).then_some(nearest)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_name_is_refused_only_if_it_was_meant_to_restrict_access() {
+        for (name, value, cause) in [
+            ("ssl.client.auht", "required", "mean ssl.client.auth?"),
+            ("SSL_CLIENT_AUTH", "required", "mean ssl.client.auth?"),
+            (
+                "listener.name.out.ssl.clientauth",
+                "required",
+                "mean ssl.client.auth?",
+            ),
+            (
+                "listeners.name.out.ssl.client.auth",
+                "required",
+                "mean ssl.client.auth?",
+            ),
+            (
+                "listener.name.out.max.connections.per.ip",
+                "0",
+                "mean max.connections.per.ip?",
+            ),
+            (
+                "listener.security.protcol.map",
+                "OUT:SSL",
+                "mean listener.security.protocol.map?",
+            ),
+            ("listener", "SSL://:1", "mean listeners?"),
+            (
+                "authoriser.class.name",
+                "a.B",
+                "mean authorizer.class.name?",
+            ),
+            (
+                "cfg.authorizer.class.name",
+                "a.B",
+                "mean authorizer.class.name?",
+            ),
+            ("internal.tsl", "require", "mean chronik.internal.tls?"),
+            (
+                "chronik.chronik.cluster.secret",
+                "hidden",
+                "mean chronik.cluster.secret?",
+            ),
+            ("create.topic.policy.class.name", "a.B", "Java"),
+        ] {
+            let error = check_unknown_restriction(name, value).expect_err(name);
+            assert!(
+                error.contains(cause) && !error.contains("hidden"),
+                "{error}"
+            );
+        }
+        for (name, value) in [
+            ("ssl.client.auht", "none"),
+            ("cfg.listener.security.protocol.map", "IN:PLAINTEXT,SSL:SSL"),
+            ("cfg.listeners", "PLAINTEXT://:1"),
+            (
+                "confluent.metrics.reporter.ssl.enabled.protocols",
+                "TLSv1.3",
+            ),
+            ("http.url", "http://a"),
+            ("num.partition", "3"),
+            (&"listener.".repeat(3000), "required"),
+            ("ssl.protocol", "TLSv1.3"),
+            ("sasl.mechanism", "PLAIN"),
+            ("create.topic.policy.class.name", ""),
+        ] {
+            assert_eq!(check_unknown_restriction(name, value), Ok(()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_dynamic_restriction_takes_effect_or_is_refused() {
+        use chronik_controller::broker_config::validate_broker;
+        for row in SETTINGS.iter() {
+            let values = ["required", "false", "read-only", "A:SSL", "1"];
+            let Some(value) = values.into_iter().find(|value| restricts(row.name, value)) else {
+                continue;
+            };
+            for prefix in ["", "listener.name.a.", "listener.name.a.b.plain."] {
+                let name = format!("{prefix}{}", row.name);
+                let is_stored = check_dynamic_restriction(&name, value).is_ok()
+                    && validate_broker([(name.as_str(), value)].into_iter(), true).is_ok();
+                let is_live =
+                    row.name.starts_with("max.connection") && Setting::find(&name).is_some();
+                assert!(!is_stored || is_live, "{name}");
+            }
+        }
+        for name in [
+            "max.connections",
+            "listener.name.a.max.connections",
+            "a.plugin",
+        ] {
+            assert_eq!(check_dynamic_restriction(name, "1"), Ok(()), "{name}");
+        }
+    }
+}

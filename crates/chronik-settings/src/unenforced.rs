@@ -1,0 +1,250 @@
+//! Finds the security settings that are valid, but that nothing on this node would apply.
+//!
+//! One that would have kept a client out refuses the start. The others get a warning, because a node that
+//! has run with them must still start after an upgrade.
+
+#[cfg(test)]
+mod tests;
+
+use chronik_tls::ClientAuth;
+use chronik_types::SecurityProtocol;
+
+use super::access::CLIENT_AUTH;
+use super::authorization::{ALLOW_EVERYONE, CLASS_NAME};
+use super::listeners::{PROTOCOLS, prefixed};
+use super::restrictions::restricts;
+use super::sasl::Mechanism;
+use super::{
+    HTTP_LISTENER, INTERNAL_LISTENER, InvalidSetting, NodeConfig, Setting, Source,
+    parse_protocol_map,
+};
+
+/// The settings that show that a listener was meant to have TLS.
+pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
+/// The settings that show that a listener was meant to have SASL.
+const SASL: [&str; 3] = [
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "sasl.oauthbearer.jwks.endpoint.url",
+];
+/// The settings of users, which can log in only with SASL.
+pub(crate) const USERS: [&str; 3] = [
+    "chronik.admin.password",
+    "chronik.admin.password.file",
+    "delegation.token.secret.key",
+];
+/// The SASL settings that a listener reads before it knows the mechanism.
+const OF_ALL_MECHANISMS: [&str; 3] = [
+    "sasl.enabled.mechanisms",
+    "sasl.server.max.receive.size",
+    "connection.failed.authentication.delay.ms",
+];
+
+/// What becomes of a name with a listener's prefix. With several listeners the first variant counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Use<'a> {
+    Applied,
+    /// For a mechanism or an HTTP listener that is turned off.
+    Dormant,
+    /// For a listener that lacks TLS or SASL, whichever the setting needs.
+    WrongProtocol(&'a str),
+    /// For no listener that could apply it.
+    Misplaced,
+}
+
+impl NodeConfig {
+    /// The prefixed names that no listener of this node applies.
+    pub fn stray_listener_settings(&self) -> Vec<&str> {
+        let names = self.prefixed_names();
+        names
+            .filter(|name| self.use_of(name) != Use::Applied)
+            .collect()
+    }
+
+    pub(crate) fn check_enforced(&self) -> Result<(), InvalidSetting> {
+        self.check_mapped()?;
+        self.prefixed_names()
+            .try_for_each(|name| self.check_prefixed(name))?;
+        self.check_client_auth()?;
+        let mut listeners = self.listeners.iter();
+        if let Some(open) = listeners.find(|own| self.is_anonymous(&own.name))
+            && let Some(name) = SASL.into_iter().find(|name| self.is_set(name))
+            && self.sasl.listeners.is_empty()
+        {
+            let problem = format!(
+                "has no effect, so the listener {} would accept clients without a login; give it the protocol SASL_SSL or SASL_PLAINTEXT, or remove this setting",
+                open.name
+            );
+            return Err(self.invalid(name, problem));
+        }
+        if self.given(ALLOW_EVERYONE.name) == Some("false") && self.given(CLASS_NAME.name).is_none()
+        {
+            let problem = format!(
+                "has no effect, so every client would have full access; set {}, or remove this setting",
+                CLASS_NAME.name
+            );
+            return Err(self.invalid(ALLOW_EVERYONE.name, problem));
+        }
+        Ok(())
+    }
+
+    /// Whether `ssl.client.auth=required` seems to cover a SASL_SSL listener, which ignores it as in Kafka.
+    pub(crate) fn is_client_auth_ignored(&self) -> bool {
+        let of = |protocol| {
+            let names = self.listeners.iter().map(|own| own.name.as_str());
+            names.filter(move |name| self.protocol_of(name) == protocol)
+        };
+        let has_own = |name| self.listener_override(name, CLIENT_AUTH).is_some();
+        self.text(CLIENT_AUTH) == "required"
+            && of(SecurityProtocol::Ssl).next().is_none()
+            && (of(SecurityProtocol::SaslSsl).next().is_none()
+                || !of(SecurityProtocol::SaslSsl).all(has_own))
+    }
+
+    /// A listener without a protocol is PLAINTEXT only if nothing suggests that it was meant to be secured.
+    fn check_mapped(&self) -> Result<(), InvalidSetting> {
+        let map = parse_protocol_map(self.text(PROTOCOLS)).unwrap_or_default();
+        let names = || self.listeners.iter().map(|own| own.name.as_str());
+        let is_meant_secured = self.text(CLIENT_AUTH) != "none"
+            || names().any(|name| self.protocol_of(name) != SecurityProtocol::Plaintext)
+            || SASL.iter().chain(&USERS).any(|name| self.is_set(name))
+            || (KEY_STORES.iter().any(|name| self.is_set(name))
+                && self.tls_listeners().next().is_none());
+        let sounds_secured = |name: &str| {
+            ["SSL", "TLS", "SASL"]
+                .iter()
+                .any(|word| name.contains(word))
+        };
+        let mut unmapped = names()
+            .filter(|name| !map.contains_key(*name) && SecurityProtocol::parse(name).is_none());
+        let Some(name) = unmapped.find(|name| is_meant_secured || sounds_secured(name)) else {
+            return Ok(());
+        };
+        let problem = format!(
+            "has no security protocol for the listener {name}, which would accept anonymous clients without encryption; add {name}:SSL, {name}:SASL_SSL, or {name}:PLAINTEXT if that is intended"
+        );
+        Err(self.invalid(PROTOCOLS, problem))
+    }
+
+    fn check_client_auth(&self) -> Result<(), InvalidSetting> {
+        if !self.is_client_auth_ignored()
+            || self.client_auth(INTERNAL_LISTENER) == ClientAuth::Required
+        {
+            return Ok(());
+        }
+        let mut with_tls = self
+            .tls_listeners()
+            .filter(|name| *name != INTERNAL_LISTENER);
+        let remedy = match with_tls.find(|name| self.listener_override(name, CLIENT_AUTH).is_none())
+        {
+            Some(name) => format!(
+                "for the listener {name} write {}",
+                prefixed(name, CLIENT_AUTH)
+            ),
+            None => "give a listener the protocol SSL".to_owned(),
+        };
+        let problem = format!(
+            "applies only to SSL listeners, so no client would need a certificate; {remedy}, or remove this setting"
+        );
+        Err(self.invalid(CLIENT_AUTH, problem))
+    }
+
+    fn check_prefixed(&self, name: &str) -> Result<(), InvalidSetting> {
+        let Some((_, row)) = Setting::split_prefixed(name).filter(|_| self.is_set(name)) else {
+            return Ok(());
+        };
+        let is_restriction = restricts(row.name, self.unmasked(name).unwrap_or_default())
+            || matches!(
+                row.name,
+                "ssl.truststore.location" | "ssl.truststore.certificates"
+            );
+        let needs_protocol =
+            is_restriction || KEY_STORES.contains(&row.name) || SASL.contains(&row.name);
+        let problem = match self.use_of(name) {
+            Use::WrongProtocol(HTTP_LISTENER) if needs_protocol => {
+                "the HTTP listener has no TLS; set chronik.http.tls".to_owned()
+            }
+            Use::WrongProtocol(INTERNAL_LISTENER) if needs_protocol => {
+                "the internal listener has no TLS; set chronik.internal.tls".to_owned()
+            }
+            Use::WrongProtocol(listener) if needs_protocol => format!(
+                "the listener {listener} is {}; change its protocol",
+                self.protocol_of(listener)
+            ),
+            Use::Misplaced if is_restriction => {
+                let names: Vec<_> = self.listeners.iter().map(|own| own.name.as_str()).collect();
+                format!(
+                    "its prefix names no listener or mechanism that has this setting (the listeners are {}); correct the prefix",
+                    names.join(", ")
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(self.invalid(
+            name,
+            format!("has no effect, because {problem}, or remove this setting"),
+        ))
+    }
+
+    fn use_of(&self, name: &str) -> Use<'_> {
+        let Some((scope, row)) = Setting::split_prefixed(name) else {
+            return Use::Misplaced;
+        };
+        let clients = self.listeners.iter().map(|own| own.name.as_str());
+        let uses = clients
+            .chain([INTERNAL_LISTENER, HTTP_LISTENER])
+            .filter_map(|listener| {
+                let rest = scope.strip_prefix(&Setting::scope(listener))?;
+                Some(self.use_on(listener, rest, row.name))
+            });
+        uses.min().unwrap_or(Use::Misplaced)
+    }
+
+    /// `rest` is what the prefix has after the listener's name.
+    fn use_on<'a>(&self, listener: &'a str, rest: &str, name: &str) -> Use<'a> {
+        let is_client = !matches!(listener, INTERNAL_LISTENER | HTTP_LISTENER);
+        if name.starts_with("ssl.") || name.starts_with("chronik.ssl.") {
+            return match rest {
+                "" if self.has_tls(listener) => Use::Applied,
+                "" if listener == HTTP_LISTENER && self.http.is_none() => Use::Dormant,
+                "" => Use::WrongProtocol(listener),
+                _ => Use::Misplaced,
+            };
+        }
+        if !(name.starts_with("sasl.") || name.starts_with("connection")) {
+            return match is_client && rest.is_empty() {
+                true => Use::Applied,
+                false => Use::Misplaced,
+            };
+        }
+        let is_named =
+            |mechanism: &str| rest.strip_prefix('.') == Some(&*Setting::scope(mechanism));
+        let mechanism = Mechanism::ALL.into_iter().find(|one| is_named(one.name()));
+        let is_of_mechanism = mechanism.is_some() || is_named("GSSAPI");
+        match self.sasl.listeners.get(listener) {
+            _ if !is_client || !(rest.is_empty() || is_of_mechanism) => Use::Misplaced,
+            None => Use::WrongProtocol(listener),
+            Some(_) if rest.is_empty() => Use::Applied,
+            Some(_) if OF_ALL_MECHANISMS.contains(&name) => Use::Misplaced,
+            Some(sasl) if mechanism.is_some_and(|one| sasl.has(one)) => Use::Applied,
+            Some(_) => Use::Dormant,
+        }
+    }
+}
+
+/// An empty variable is usually an unset shell variable, which must not turn the file's authorizer off.
+/// `given` is sorted by source.
+pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
+    let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
+    let (name, value, source) = values.next_back()?;
+    let is_erased = *source == Source::Environment
+        && value.trim().is_empty()
+        && values.any(|(_, value, _)| !value.trim().is_empty());
+    is_erased.then(|| InvalidSetting {
+        name: name.clone(),
+        source: *source,
+        problem: format!(
+            "the empty variable would turn off the authorizer that is configured; unset it, or pass --set {name}= if that is intended"
+        ),
+    })
+}

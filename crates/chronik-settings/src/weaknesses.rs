@@ -1,0 +1,253 @@
+//! What is weak about a node's settings and their files, for a start, `chronik config check` and
+//! `chronik security check`.
+//!
+//! Absent: what refuses a start (`unenforced`), and the expiry of certificates, which the node adds.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use chronik_types::Principal;
+
+use super::authorization::SUPER_USERS;
+use super::sasl::Mechanism;
+use super::unenforced::{KEY_STORES, USERS};
+use super::{Endpoint, INTERNAL_LISTENER, InternalTls, NodeConfig};
+
+/// One finding.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Weakness {
+    /// A stable name for scripts.
+    pub code: &'static str,
+    /// The cause and the remedy.
+    pub message: String,
+    /// Whether it is rarely intended, so that every start warns of it.
+    pub is_likely_mistake: bool,
+}
+
+#[derive(Default)]
+struct Findings(Vec<Weakness>);
+
+impl Findings {
+    fn add(&mut self, code: &'static str, is_likely_mistake: bool, message: impl Into<String>) {
+        self.0.push(Weakness {
+            code,
+            message: message.into(),
+            is_likely_mistake,
+        });
+    }
+}
+
+impl NodeConfig {
+    /// All findings. `has_internal` says whether the node listens for others. Blocks on the file system.
+    pub fn weaknesses(&self, has_internal: bool) -> Vec<Weakness> {
+        let mut found = Findings::default();
+        for listener in &self.listeners {
+            self.examine_listener(listener, &mut found);
+        }
+        self.examine_authorizer(&mut found);
+        if let Some(internal) = self.internal.as_ref().filter(|_| has_internal) {
+            self.examine_internal(internal, &mut found);
+        }
+        if let Some(http) = &self.http {
+            self.examine_http(http, &mut found);
+        }
+        self.examine_unused(&mut found);
+        for path in self.secret_files() {
+            if chronik_io::is_world_readable(path) {
+                let path = path.display();
+                found.add("world_readable", true, format!("{path} contains a secret and is world-readable; run `chmod 600 {path}`, or `chmod 640` if the node reads it through its group"));
+            }
+        }
+        found.0
+    }
+
+    /// Whether the settings alone make the node listen for others.
+    pub fn has_internal_listener(&self) -> bool {
+        self.voters
+            .iter()
+            .any(|voter| voter.node_id != self.node_id)
+            || !self.join.is_empty()
+            || self.given("chronik.internal.listener").is_some()
+    }
+
+    fn examine_listener(&self, listener: &Endpoint, found: &mut Findings) {
+        let (name, sasl) = (&listener.name, self.sasl.listeners.get(&listener.name));
+        if self.is_anonymous(name) {
+            found.add("anonymous_listener", false, format!("the listener {name} accepts clients without authentication; use SASL, or require a client certificate"));
+        }
+        if !(self.has_tls(name) || listener.is_loopback()) {
+            match sasl.is_some_and(|sasl| sasl.has(Mechanism::Plain) || sasl.oauth.is_some()) {
+                true => found.add("unencrypted_credentials", true, format!("the listener {name} receives passwords or tokens from other machines without encryption; use SASL_SSL")),
+                false => found.add("unencrypted_listener", false, format!("the listener {name} serves other machines without encryption; use SSL or SASL_SSL")),
+            }
+        }
+        let oauth = sasl.and_then(|sasl| sasl.oauth.as_ref());
+        if oauth.is_some_and(|oauth| is_remote_http(&oauth.jwks_url)) {
+            found.add("unencrypted_jwks", true, format!("the listener {name} fetches its JWKS over plain HTTP, so the network can replace the keys; use an https URL"));
+        }
+    }
+
+    fn examine_authorizer(&self, found: &mut Findings) {
+        let Some(authorizer) = &self.authorizer else {
+            let is_expected = self.is_set(SUPER_USERS.name);
+            return found.add("no_authorizer", is_expected, "ACLs and super.users do not apply, so every client has full access; set authorizer.class.name");
+        };
+        if authorizer.super_users.contains(&Principal::anonymous()) {
+            found.add("anonymous_super_user", false, "clients without authentication are super users; remove User:ANONYMOUS from super.users");
+        }
+        if authorizer.allow_everyone_if_no_acl_found {
+            found.add("allow_everyone", false, "every client may use a resource that no ACL covers; remove allow.everyone.if.no.acl.found");
+        }
+    }
+
+    fn examine_internal(&self, internal: &Endpoint, found: &mut Findings) {
+        if !self.has_cluster_secret() {
+            found.add("no_cluster_secret", self.restricts_clients(), "nodes do not authenticate each other, so any process on this machine can pose as one, and a cluster with authentication or ACLs admits no new node; add a cluster secret (docs/security.md, \"The cluster secret\")");
+        }
+        if self.previous_cluster_secret.is_some() {
+            found.add("previous_cluster_secret", true, "nodes that lack the current cluster secret are still accepted; once every node has it, remove chronik.cluster.previous.secret or its file in another rolling restart");
+        }
+        if self.internal_tls != InternalTls::Require && !internal.is_loopback() {
+            found.add("unencrypted_internal", false, "records and credentials can cross the network between nodes without encryption; bring chronik.internal.tls to require");
+        }
+        let check = self.listener_text(INTERNAL_LISTENER, "ssl.endpoint.identification.algorithm");
+        if self.has_tls(INTERNAL_LISTENER) && check != "https" {
+            found.add("no_host_name_check", false, "a node's certificate need not name its host; remove ssl.endpoint.identification.algorithm");
+        }
+    }
+
+    fn examine_http(&self, http: &Endpoint, found: &mut Findings) {
+        if !self.sasl.is_http_login_required {
+            if !http.is_loopback() {
+                found.add("anonymous_http", false, format!("other machines can use the HTTP listener {http} without a login; use SASL, or move it to loopback"));
+            }
+            return;
+        }
+        if self.http_logins().is_empty() {
+            found.add("no_http_login", true, "nobody can log in to the console or to /metrics, because the Kafka listeners require a client certificate that the HTTP listener does not check; set chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust store");
+        } else if !(self.http_tls || http.is_loopback()) {
+            found.add("unencrypted_credentials", true, format!("the HTTP listener {http} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
+        }
+        if self.sasl.is_metrics_open && !http.is_loopback() {
+            found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
+        }
+    }
+
+    fn examine_unused(&self, found: &mut Findings) {
+        let first_set =
+            |names: &[&'static str]| names.iter().copied().find(|name| self.is_set(name));
+        if let Some(name) = first_set(&KEY_STORES).filter(|_| self.tls_listeners().next().is_none())
+        {
+            found.add("unused_setting", true, format!("{name} has no effect, because no listener has TLS; give one the protocol SSL or SASL_SSL"));
+        }
+        if let Some(name) = first_set(&USERS).filter(|_| self.sasl.listeners.is_empty()) {
+            found.add("unused_setting", true, format!("{name} protects nothing, because no listener has SASL; give one the protocol SASL_SSL or SASL_PLAINTEXT"));
+        }
+        if self.is_client_auth_ignored() {
+            found.add("unused_setting", true, "ssl.client.auth=required applies only between nodes here; for clients it needs an SSL listener, or the prefix of a SASL_SSL listener");
+        }
+    }
+
+    /// The files with a private key, a password or a cluster secret.
+    fn secret_files(&self) -> BTreeSet<&Path> {
+        let keys = self.tls_listeners().filter_map(|listener| {
+            let text = |name| Some(self.listener_text(listener, name)).filter(|t| !t.is_empty());
+            let store =
+                text("ssl.keystore.location").filter(|_| text("ssl.keystore.key").is_none());
+            text("chronik.ssl.key.location").or(store).map(Path::new)
+        });
+        let others = [
+            self.cluster_secret_file.as_deref(),
+            self.previous_secret_file(),
+            self.sasl.admin_password_file.as_deref(),
+            self.file_with_secrets.as_deref(),
+        ];
+        let mut files = BTreeSet::new();
+        files.extend(keys.chain(others.into_iter().flatten()));
+        files
+    }
+}
+
+fn is_remote_http(url: &str) -> bool {
+    let url = url.to_ascii_lowercase();
+    url.strip_prefix("http://").is_some_and(|rest| {
+        let authority = rest.split('/').next().unwrap_or_default();
+        let parsed =
+            Endpoint::parse(authority).or_else(|_| Endpoint::parse(&format!("{authority}:80")));
+        !parsed.is_ok_and(|endpoint| endpoint.is_loopback())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::resolve;
+
+    /// A node without a finding.
+    const SECURED: &str = "listeners=SASL_SSL://:1 chronik.http.listener=:2 chronik.http.tls=true \
+        chronik.internal.listener=localhost:3 chronik.cluster.secret.file=absent \
+        authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+    #[test]
+    fn each_weakness_is_found_and_only_likely_mistakes_are_marked_for_the_start() {
+        let oauth = "sasl.enabled.mechanisms=OAUTHBEARER sasl.oauthbearer.expected.issuer=i \
+            sasl.oauthbearer.expected.audience=a sasl.oauthbearer.jwks.endpoint.url=http://";
+        for (change, expected) in [
+            ("", ""),
+            ("chronik.http.tls=false", "unencrypted_credentials!"),
+            (
+                "chronik.http.tls=false chronik.http.listener=localhost:2",
+                "",
+            ),
+            ("chronik.http.metrics.open=true", "open_metrics"),
+            ("listeners=SASL_PLAINTEXT://:1", "unencrypted_listener"),
+            (
+                "listeners=SASL_PLAINTEXT://:1 sasl.enabled.mechanisms=PLAIN",
+                "unencrypted_credentials!",
+            ),
+            ("listeners=SSL://:1", "anonymous_listener anonymous_http"),
+            (
+                "listeners=SSL://:1 ssl.client.auth=required",
+                "no_http_login!",
+            ),
+            (
+                "listeners=SSL://:1 ssl.client.auth=required chronik.http.listener= chronik.admin.password=p",
+                "unused_setting!",
+            ),
+            (
+                "listeners=SASL_PLAINTEXT://localhost:1 chronik.http.listener= ssl.keystore.location=absent",
+                "unused_setting!",
+            ),
+            (
+                "chronik.internal.tls=require ssl.client.auth=required",
+                "unused_setting!",
+            ),
+            (
+                "chronik.internal.tls=require ssl.endpoint.identification.algorithm=",
+                "no_host_name_check",
+            ),
+            ("chronik.internal.listener=:3", "unencrypted_internal"),
+            ("chronik.cluster.secret.file=", "no_cluster_secret!"),
+            (
+                "chronik.cluster.previous.secret=none",
+                "previous_cluster_secret!",
+            ),
+            ("authorizer.class.name=", "no_authorizer"),
+            (
+                "authorizer.class.name= super.users=User:a",
+                "no_authorizer!",
+            ),
+            ("super.users=User:ANONYMOUS", "anonymous_super_user"),
+            ("allow.everyone.if.no.acl.found=true", "allow_everyone"),
+            (&format!("{oauth}idp/keys"), "unencrypted_jwks!"),
+            (&format!("{oauth}[::1]/keys"), ""),
+        ] {
+            let config = resolve(&format!("{SECURED} {change}")).expect(change);
+            let found = config
+                .weaknesses(config.has_internal_listener())
+                .into_iter();
+            let found =
+                found.map(|one| one.code.to_owned() + if one.is_likely_mistake { "!" } else { "" });
+            assert_eq!(found.collect::<Vec<_>>().join(" "), expected, "{change}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A changed or deleted password fails on every way in, whichever mechanisms are enabled.
+
+use super::http::{basic, status};
+use super::tokens::{KEY, create, with_token};
+use super::*;
+
+/// The `Authorization` header of a new console session.
+fn console_session(node: &Node, password: &str) -> Option<String> {
+    let login = basic("alice", password);
+    let request = format!(
+        "POST /api/v1/session HTTP/1.1\r\nHost: localhost\r\nAuthorization: {login}\r\n\
+         Content-Length: 2\r\n\r\n{{}}"
+    );
+    let response = String::from_utf8(wire::send(&node.http, request.as_bytes())).unwrap();
+    let session: serde_json::Value =
+        serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+    Some(format!("Session {}", session["token"].as_str()?))
+}
+
+/// The ways in that accept alice's password.
+fn ways_in(node: &Node, password: &str) -> Vec<&'static str> {
+    let ways = [
+        (
+            SHA256,
+            connect(node).scram(SHA256, "alice", password).is_ok(),
+        ),
+        (
+            SHA512,
+            connect(node).scram(SHA512, "alice", password).is_ok(),
+        ),
+        ("PLAIN", connect(node).plain("alice", password).is_ok()),
+        (
+            "page",
+            status(node, "/groups", &basic("alice", password)) == 200,
+        ),
+        ("console", console_session(node, password).is_some()),
+    ];
+    ways.into_iter()
+        .filter_map(|(way, is_in)| is_in.then_some(way))
+        .collect()
+}
+
+fn connect_as(node: &Node, mechanism: &str, user: &str, password: &str) -> Client {
+    let mut client = connect(node);
+    match mechanism {
+        "PLAIN" => client.plain(user, password).unwrap(),
+        _ => drop(client.scram(mechanism, user, password).unwrap()),
+    }
+    client
+}
+
+/// Alice has both credentials, and the operator changes and then deletes only the one in use.
+fn check(enabled: &[&str], in_use: &str) {
+    let (dir, mechanisms) = (data_dir(), enabled.join(","));
+    let settings = [("sasl.enabled.mechanisms", &*mechanisms), (KEY, "key")];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    let every_way = [enabled, &["page", "console"]].concat();
+    let mut admin = connect_as(&node, enabled[0], "admin", ADMIN_PASSWORD);
+    for mechanism in [SHA256, SHA512] {
+        admin.set_credential(mechanism, "alice", Some("old"));
+    }
+    assert_eq!(ways_in(&node, "old"), every_way);
+    let open = enabled
+        .iter()
+        .map(|of| connect_as(&node, of, "alice", "old"));
+    let mut open: Vec<_> = open.collect();
+    let token = create(&mut open[0], None, -1);
+    open.extend(with_token(&node, in_use, &token));
+    let is_valid = |session: &str| status(&node, "/api/v1/session", session) == 200;
+    let session = console_session(&node, "old").unwrap();
+    assert!(is_valid(&session));
+
+    admin.set_credential(in_use, "alice", Some("new"));
+    assert_eq!(ways_in(&node, "old"), [""; 0]);
+    assert_eq!(ways_in(&node, "new"), every_way);
+    assert!(!is_valid(&session));
+    assert!(open.iter_mut().all(Client::is_served), "as in Kafka");
+
+    let session = console_session(&node, "new").unwrap();
+    admin.set_credential(in_use, "alice", None);
+    for password in ["old", "new"] {
+        assert_eq!(ways_in(&node, password), [""; 0]);
+    }
+    assert!(!is_valid(&session) && with_token(&node, in_use, &token).is_err());
+    open.iter_mut().for_each(Client::expect_close);
+}
+
+#[test]
+fn issue_31_with_sha_512_and_plain_the_old_password_fails_everywhere() {
+    check(&[SHA512, "PLAIN"], SHA512);
+}
+
+#[test]
+fn with_sha_256_alone_the_old_password_fails_everywhere() {
+    check(&[SHA256], SHA256);
+}
+
+#[test]
+fn with_plain_alone_the_old_password_fails_everywhere() {
+    check(&["PLAIN"], SHA512);
+}
+
+#[test]
+fn with_plain_alone_a_user_with_only_a_sha_256_credential_logs_in() {
+    let dir = data_dir();
+    let settings = [("sasl.enabled.mechanisms", "PLAIN")];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    connect_as(&node, "PLAIN", "admin", ADMIN_PASSWORD).set_credential(SHA256, "alice", Some("a"));
+    assert_eq!(ways_in(&node, "a"), ["PLAIN", "page", "console"]);
+}
+
+#[test]
+fn where_the_listener_takes_only_oauth_tokens_http_takes_no_password() {
+    let dir = data_dir();
+    let keys = crate::node::Reserved::new().unwrap();
+    let url = format!("http://{}/keys", keys.address);
+    let settings = [
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ("sasl.oauthbearer.jwks.endpoint.url", &url),
+        ("sasl.oauthbearer.expected.issuer", "idp"),
+        ("sasl.oauthbearer.expected.audience", "kafka"),
+    ];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    assert_eq!(
+        status(&node, "/groups", &basic("admin", ADMIN_PASSWORD)),
+        401
+    );
+}
