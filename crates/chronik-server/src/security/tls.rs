@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_io::sync::Mutex;
 use chronik_io::{Clock, task};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
-use chronik_tls::{Certificate, ClientAuth, Role, StoreKind, TlsContext, TlsSettings};
+use chronik_tls::{Certificate, Role, StoreKind, TlsContext, TlsSettings};
 use chronik_types::Principal;
 use prometheus_client::metrics::MetricType;
 use tokio::sync::{Notify, watch};
@@ -230,8 +230,8 @@ impl TlsListener {
             INTERNAL_LISTENER => Role::Peer,
             _ => Role::Server,
         };
-        let context = settings
-            .and_then(|settings| TlsContext::new(settings, client_auth(config, name), role));
+        let context =
+            settings.and_then(|settings| TlsContext::new(settings, config.client_auth(name), role));
         let mapping =
             PrincipalMapping::parse(config.listener_text(name, "ssl.principal.mapping.rules"));
         Ok(Self {
@@ -306,19 +306,5 @@ impl TlsListener {
         };
         tracing::warn!(event = "certificate_expiring", listener = %self.name, subject = certificate.subject(), "a TLS certificate of this node {when}; replace its file, which needs no restart");
         true
-    }
-}
-
-/// `ssl.client.auth` of a listener. Where clients log in otherwise, it needs the listener's prefix.
-pub(crate) fn client_auth(config: &NodeConfig, listener: &str) -> ClientAuth {
-    const NAME: &str = "ssl.client.auth";
-    let text = match listener == HTTP_LISTENER || config.protocol_of(listener).has_sasl() {
-        true => config.listener_override(listener, NAME).unwrap_or_default(),
-        false => config.listener_text(listener, NAME),
-    };
-    match text {
-        "required" => ClientAuth::Required,
-        "requested" => ClientAuth::Requested,
-        _ => ClientAuth::None,
     }
 }
