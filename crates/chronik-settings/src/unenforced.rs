@@ -10,7 +10,7 @@ use chronik_tls::ClientAuth;
 use chronik_types::SecurityProtocol;
 
 use super::access::CLIENT_AUTH;
-use super::authorization::{ALLOW_EVERYONE, CLASS_NAME};
+use super::authorization::CLASS_NAME;
 use super::listeners::{PROTOCOLS, prefixed};
 use super::restrictions::restricts;
 use super::sasl::Mechanism;
@@ -76,14 +76,6 @@ impl NodeConfig {
                 open.name
             );
             return Err(self.invalid(name, problem));
-        }
-        if self.given(ALLOW_EVERYONE.name) == Some("false") && self.given(CLASS_NAME.name).is_none()
-        {
-            let problem = format!(
-                "has no effect, so every client would have full access; set {}, or remove this setting",
-                CLASS_NAME.name
-            );
-            return Err(self.invalid(ALLOW_EVERYONE.name, problem));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use chronik_types::Principal;
 
-use super::authorization::SUPER_USERS;
+use super::authorization::{ALLOW_EVERYONE, SUPER_USERS};
 use super::sasl::Mechanism;
 use super::unenforced::{KEY_STORES, USERS};
 use super::{Endpoint, INTERNAL_LISTENER, InternalTls, NodeConfig};
@@ -89,7 +89,8 @@ impl NodeConfig {
 
     fn examine_authorizer(&self, found: &mut Findings) {
         let Some(authorizer) = &self.authorizer else {
-            let is_expected = self.is_set(SUPER_USERS.name);
+            let is_expected =
+                self.is_set(SUPER_USERS.name) || self.given(ALLOW_EVERYONE.name) == Some("false");
             return found.add("no_authorizer", is_expected, "ACLs and super.users do not apply, so every client has full access; set authorizer.class.name");
         };
         if authorizer.super_users.contains(&Principal::anonymous()) {
@@ -234,6 +235,10 @@ mod tests {
             ("authorizer.class.name=", "no_authorizer"),
             (
                 "authorizer.class.name= super.users=User:a",
+                "no_authorizer!",
+            ),
+            (
+                "authorizer.class.name= allow.everyone.if.no.acl.found=false",
                 "no_authorizer!",
             ),
             ("super.users=User:ANONYMOUS", "anonymous_super_user"),

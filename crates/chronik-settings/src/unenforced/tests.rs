@@ -35,10 +35,6 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
         (&["sasl.enabled.mechanisms=PLAIN"], "without a login"),
         (&[SSL, "sasl.jaas.config=x"], "without a login"),
         (
-            &["allow.everyone.if.no.acl.found=false"],
-            "set authorizer.class.name",
-        ),
-        (
             &[OUT, "listener.name.out.ssl.keystore.location=k"],
             "OUT is PLAINTEXT",
         ),
@@ -123,10 +119,7 @@ fn what_is_applied_intended_or_harmless_still_starts() {
             "chronik.http.listener=",
             "listener.name.chronik.http.ssl.client.auth=required",
         ],
-        &[
-            "allow.everyone.if.no.acl.found=false",
-            "authorizer.class.name=",
-        ],
+        &["allow.everyone.if.no.acl.found=false"],
     ];
     for settings in cases {
         assert_eq!(resolve(&settings.join(" ")).err(), None, "{settings:?}");
