@@ -44,7 +44,7 @@ const OF_ALL_MECHANISMS: [&str; 3] = [
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Use<'a> {
     Applied,
-    /// For a mechanism or an HTTP listener that is turned off.
+    /// For a mechanism or an HTTP listener that is turned off, or a listener of other nodes.
     Dormant,
     /// For a listener that lacks TLS or SASL, whichever the setting needs.
     WrongProtocol(&'a str),
@@ -189,7 +189,25 @@ impl NodeConfig {
                 let rest = scope.strip_prefix(&Setting::scope(listener))?;
                 Some(self.use_on(listener, rest, row.name))
             });
-        uses.min().unwrap_or(Use::Misplaced)
+        match uses.min().unwrap_or(Use::Misplaced) {
+            Use::Misplaced if self.is_for_other_nodes(scope) => Use::Dormant,
+            found => found,
+        }
+    }
+
+    /// Whether a prefix names a listener that the protocol map has and this node lacks, as in a shared file.
+    fn is_for_other_nodes(&self, scope: &str) -> bool {
+        let map = parse_protocol_map(self.given(PROTOCOLS).unwrap_or_default()).unwrap_or_default();
+        // A prefix with a listener's protocol in place of its name is a mistake.
+        let is_own = |name: &str| {
+            self.listeners.iter().any(|own| {
+                own.name == name || SecurityProtocol::parse(name) == Some(self.protocol_of(&own.name))
+            })
+        };
+        map.keys().filter(|name| !is_own(name.as_str())).any(|name| {
+            let is_named = |one: Mechanism| scope == Setting::scope(&format!("{name}.{}", one.name()));
+            scope == Setting::scope(name) || Mechanism::ALL.into_iter().any(is_named)
+        })
     }
 
     /// `rest` is what the prefix has after the listener's name.

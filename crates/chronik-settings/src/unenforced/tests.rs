@@ -8,6 +8,7 @@ const SSL: &str = "listeners=SSL://:1";
 const SASL_SSL: &str = "listeners=SASL_SSL://:1";
 const KEY: &str = "ssl.keystore.location=node.pem";
 const MUTUAL: &str = "ssl.client.auth=required";
+const SHARED: &str = "listener.security.protocol.map=OUT:SSL,FAR:SASL_SSL,SSL:SSL";
 const INTERNAL: &str = "chronik.internal.tls=require";
 
 #[test]
@@ -56,6 +57,8 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
             prefix,
         ),
         (&[SSL, "listener.name.sll.max.connections=1"], prefix),
+        (&[OUT, SHARED, "listener.name.fra.max.connections=1"], prefix),
+        (&[OUT, SHARED, "listener.name.ssl.max.connections=1"], prefix),
         (
             &[
                 SASL_SSL,
@@ -95,6 +98,8 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
 fn what_is_applied_intended_or_harmless_still_starts() {
     let cases: &[&[&str]] = &[
         &[OUT],
+        &[OUT, SHARED, "listener.name.far.ssl.truststore.location=t"],
+        &[OUT, SHARED, "listener.name.far.plain.connections.max.reauth.ms=1"],
         &[OUT, KEY, INTERNAL],
         &[OUT, KEY, "chronik.http.tls=true"],
         &[OUT, KEY, "listener.security.protocol.map=OUT:PLAINTEXT"],
