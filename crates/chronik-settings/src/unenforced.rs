@@ -93,22 +93,31 @@ impl NodeConfig {
                 || !of(SecurityProtocol::SaslSsl).all(has_own))
     }
 
+    /// Whether a listener is PLAINTEXT only because nothing gives it a protocol.
+    pub(crate) fn is_unmapped(&self, listener: &str) -> bool {
+        let map = parse_protocol_map(self.text(PROTOCOLS)).unwrap_or_default();
+        !map.contains_key(listener) && SecurityProtocol::parse(listener).is_none()
+    }
+
+    /// Whether a key store is set without a listener's prefix.
+    pub(crate) fn has_key_store(&self) -> bool {
+        KEY_STORES.iter().any(|name| self.is_set(name))
+    }
+
     /// A listener without a protocol is PLAINTEXT only if nothing suggests that it was meant to be secured.
     fn check_mapped(&self) -> Result<(), InvalidSetting> {
-        let map = parse_protocol_map(self.text(PROTOCOLS)).unwrap_or_default();
         let names = || self.listeners.iter().map(|own| own.name.as_str());
         let is_meant_secured = self.text(CLIENT_AUTH) != "none"
             || names().any(|name| self.protocol_of(name) != SecurityProtocol::Plaintext)
             || SASL.iter().chain(&USERS).any(|name| self.is_set(name))
-            || (KEY_STORES.iter().any(|name| self.is_set(name))
-                && self.tls_listeners().next().is_none());
+            || (self.has_key_store()
+                && (self.tls_listeners().next().is_none() || self.is_set(CLASS_NAME.name)));
         let sounds_secured = |name: &str| {
             ["SSL", "TLS", "SASL"]
                 .iter()
                 .any(|word| name.contains(word))
         };
-        let mut unmapped = names()
-            .filter(|name| !map.contains_key(*name) && SecurityProtocol::parse(name).is_none());
+        let mut unmapped = names().filter(|name| self.is_unmapped(name));
         let Some(name) = unmapped.find(|name| is_meant_secured || sounds_secured(name)) else {
             return Ok(());
         };

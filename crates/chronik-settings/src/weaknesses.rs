@@ -72,7 +72,9 @@ impl NodeConfig {
 
     fn examine_listener(&self, listener: &Endpoint, found: &mut Findings) {
         let (name, sasl) = (&listener.name, self.sasl.listeners.get(&listener.name));
-        if self.is_anonymous(name) {
+        if self.is_unmapped(name) && self.has_key_store() {
+            found.add("anonymous_listener", true, format!("the listener {name} has no security protocol, so it ignores the key store and accepts anonymous clients without encryption; add {name}:SSL, {name}:SASL_SSL or {name}:PLAINTEXT to listener.security.protocol.map"));
+        } else if self.is_anonymous(name) {
             found.add("anonymous_listener", false, format!("the listener {name} accepts clients without authentication; use SASL, or require a client certificate"));
         }
         if !(self.has_tls(name) || listener.is_loopback()) {
@@ -204,6 +206,10 @@ mod tests {
             (
                 "listeners=SASL_PLAINTEXT://:1 sasl.enabled.mechanisms=PLAIN",
                 "unencrypted_credentials!",
+            ),
+            (
+                "listeners=OUT://localhost:1 ssl.keystore.location=absent authorizer.class.name=",
+                "anonymous_listener! no_authorizer anonymous_http",
             ),
             ("listeners=SSL://:1", "anonymous_listener anonymous_http"),
             (

@@ -9,6 +9,7 @@ const SASL_SSL: &str = "listeners=SASL_SSL://:1";
 const KEY: &str = "ssl.keystore.location=node.pem";
 const MUTUAL: &str = "ssl.client.auth=required";
 const SHARED: &str = "listener.security.protocol.map=OUT:SSL,FAR:SASL_SSL,SSL:SSL";
+const ACLS: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const INTERNAL: &str = "chronik.internal.tls=require";
 
 #[test]
@@ -18,6 +19,7 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
     let cases: &[(&[&str], &str)] = &[
         (&[OUT, KEY, MUTUAL], unmapped),
         (&[OUT, KEY], unmapped),
+        (&[OUT, KEY, INTERNAL, ACLS], unmapped),
         (&[OUT, KEY, MUTUAL, INTERNAL], unmapped),
         (&[OUT, KEY, "listener.security.protocol.map="], unmapped),
         (&[OUT, "chronik.admin.password=p"], unmapped),
