@@ -45,12 +45,15 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
         | "max.connection.creation.rate"
         | "max.connections"
         | "max.connections.per.ip"
+        | "max.connections.per.ip.overrides"
         | "sasl.enabled.mechanisms"
         | "sasl.oauthbearer.expected.audience"
         | "sasl.oauthbearer.expected.issuer"
         | "sasl.server.callback.handler.class"
         | "ssl.cipher.suites"
-        | "ssl.enabled.protocols" => true,
+        | "ssl.enabled.protocols"
+        | "ssl.truststore.certificates"
+        | "ssl.truststore.location" => true,
         _ => false,
     }
 }
@@ -144,6 +147,16 @@ mod tests {
                 "listener.security.protcol.map",
                 "OUT:SSL",
                 "mean listener.security.protocol.map?",
+            ),
+            (
+                "listener.name.out.ssl.truststore.locaton",
+                "admins.pem",
+                "mean ssl.truststore.location?",
+            ),
+            (
+                "max.connections.per.ip.override",
+                "10.0.0.5:0",
+                "mean max.connections.per.ip.overrides?",
             ),
             ("listener", "SSL://:1", "mean listeners?"),
             (

@@ -154,11 +154,7 @@ impl NodeConfig {
         let Some((_, row)) = Setting::split_prefixed(name).filter(|_| self.is_set(name)) else {
             return Ok(());
         };
-        let is_restriction = restricts(row.name, self.unmasked(name).unwrap_or_default())
-            || matches!(
-                row.name,
-                "ssl.truststore.location" | "ssl.truststore.certificates"
-            );
+        let is_restriction = restricts(row.name, self.unmasked(name).unwrap_or_default());
         let needs_protocol =
             is_restriction || KEY_STORES.contains(&row.name) || SASL.contains(&row.name);
         let problem = match self.use_of(name) {
