@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use chronik_tls::ClientAuth;
 use chronik_types::Principal;
 
 use super::authorization::{ALLOW_EVERYONE, SUPER_USERS};
 use super::sasl::Mechanism;
 use super::unenforced::{KEY_STORES, USERS};
-use super::{Endpoint, INTERNAL_LISTENER, InternalTls, NodeConfig};
+use super::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
 
 /// One finding.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -131,6 +132,14 @@ impl NodeConfig {
         } else if !(self.http_tls || http.is_loopback()) {
             found.add("unencrypted_credentials", true, format!("the HTTP listener {http} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
         }
+        let mut names = self.listeners.iter().map(|own| own.name.as_str());
+        let takes_certificate = |name: &str| match self.protocol_of(name).has_sasl() {
+            true => self.client_auth(name) == ClientAuth::Required,
+            false => self.client_auth(name) != ClientAuth::None,
+        };
+        if self.client_auth(HTTP_LISTENER) != ClientAuth::None && !names.any(takes_certificate) {
+            found.add("http_certificate_login", true, "any certificate that the HTTP listener trusts is a login, although the Kafka listeners require SASL, and deleting a user does not revoke it; remove listener.name.chronik.http.ssl.client.auth unless that is intended");
+        }
         if self.sasl.is_metrics_open && !http.is_loopback() {
             found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
         }
@@ -200,6 +209,10 @@ mod tests {
             (
                 "chronik.http.tls=false chronik.http.listener=localhost:2",
                 "",
+            ),
+            (
+                "listener.name.chronik.http.ssl.client.auth=required",
+                "http_certificate_login!",
             ),
             ("chronik.http.metrics.open=true", "open_metrics"),
             ("listeners=SASL_PLAINTEXT://:1", "unencrypted_listener"),
