@@ -2,7 +2,8 @@
 //!
 //! Such connections exist only on loopback. A cluster that is open to every client admits them all. One
 //! that restricts its clients, or is getting a secret, serves only those that name an existing member.
-//! Absent: a proof of that name, which needs the secret.
+//! Absent: a proof of that name, which needs the secret, and a way to learn of a leader that joined while
+//! this node was down, because only the leader describes the quorum.
 
 use chronik_controller::MetadataImage;
 use chronik_raft::{Member, QuorumState};
@@ -71,7 +72,7 @@ impl Standing {
 /// Why a node without the secret is refused, for both logs.
 pub(super) fn refusal(member: Member) -> String {
     format!(
-        "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with --cluster-secret-file"
+        "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with --cluster-secret-file; if instead it is a controller that joined while the refusing node was down, restart it so that an older member takes over"
     )
 }
 
@@ -113,6 +114,12 @@ mod tests {
         }
         let undecided = Standing::in_quorum(&quorum(&[]), member(1, 1));
         assert_eq!(undecided, Standing::Undecided);
+    }
+
+    #[test]
+    fn the_refusal_has_a_remedy_for_a_new_node_and_for_an_unknown_controller() {
+        let why = refusal(member(1, 11));
+        assert!(why.contains("--cluster-secret-file") && why.contains("restart it"), "{why}");
     }
 
     #[test]
