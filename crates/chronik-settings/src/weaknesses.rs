@@ -39,6 +39,9 @@ impl Findings {
 }
 
 impl NodeConfig {
+    /// The message of the finding `no_cluster_secret`.
+    pub const NO_CLUSTER_SECRET: &str = "nodes do not authenticate each other, so any process on this machine can pose as one, and a cluster with authentication or ACLs admits no new node; add a cluster secret (docs/security.md, \"The cluster secret\")";
+
     /// All findings. `has_internal` says whether the node listens for others. Blocks on the file system.
     pub fn weaknesses(&self, has_internal: bool) -> Vec<Weakness> {
         let mut found = Findings::default();
@@ -106,7 +109,7 @@ impl NodeConfig {
 
     fn examine_internal(&self, internal: &Endpoint, found: &mut Findings) {
         if !self.has_cluster_secret() {
-            found.add("no_cluster_secret", self.restricts_clients(), "nodes do not authenticate each other, so any process on this machine can pose as one, and a cluster with authentication or ACLs admits no new node; add a cluster secret (docs/security.md, \"The cluster secret\")");
+            found.add("no_cluster_secret", self.restricts_clients(), Self::NO_CLUSTER_SECRET);
         }
         if self.previous_cluster_secret.is_some() {
             found.add("previous_cluster_secret", true, "nodes that lack the current cluster secret are still accepted; once every node has it, remove chronik.cluster.previous.secret or its file in another rolling restart");

@@ -32,6 +32,11 @@ pub(super) async fn for_nodes(
     if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
         return Err(StartError::NoSecret(endpoint.clone()));
     }
+    // Only the metadata shows the other nodes, so the check of the settings has not warned.
+    if config.cluster_secret.is_empty() && config.restricts_clients() && !config.has_internal_listener() {
+        let warning = NodeConfig::NO_CLUSTER_SECRET;
+        tracing::warn!(event = "settings", "{warning}");
+    }
     let (listener, address) = bind(endpoint).await.map_err(StartError::Bind)?;
     Ok(Some((
         listener,
