@@ -148,7 +148,13 @@ impl User {
 
     async fn set_password(&mut self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Outcome {
         let password = new_password(args, &self.name)?;
-        for mechanism in self.chosen(args, default) {
+        let mut chosen = self.chosen(args, default);
+        let login = self.client.options().connection.security.sasl.as_ref();
+        // With PLAIN alone the login uses SHA-512, which a change of SHA-256 would delete.
+        if login.is_some_and(|sasl| sasl.mechanism() == "PLAIN") && !self.credentials.is_empty() {
+            chosen.reverse();
+        }
+        for mechanism in chosen {
             let current = self.credentials.get(&mechanism);
             let count = *args
                 .get_one("iterations")

@@ -1,8 +1,8 @@
 //! AlterUserScramCredentials: v0. Sets and deletes SCRAM credentials.
 //!
 //! Behaviour: this node derives the stored keys, so the salted password goes no further. As in Kafka,
-//! a request may name each user only once. Unlike in Kafka, deleting the last credential that a user can
-//! log in with also deletes the one of a disabled mechanism, and so the user and its tokens.
+//! a request may name each user only once. Unlike in Kafka, a change also deletes the user's other
+//! credential if that one would keep a revoked password: see [`leftovers`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,7 +16,8 @@ use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
 };
-use chronik_types::{CollectBTree, ErrorCode};
+use chronik_settings::Mechanism;
+use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::super::{Access, Context, Handled, Handler, message};
 use crate::security::sasl::keys;
@@ -74,38 +75,56 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         }
     });
     let alterations: Vec<_> = deletions.chain(upsertions).collect();
-    // These go first: if the second change fails, the client repeats it and nothing is left behind.
-    let leftovers = leftovers(context, &alterations);
-    if !leftovers.is_empty() {
-        submit(context, leftovers).await?;
+    // A deletion's leftover goes first: if the second change fails, the client repeats it and nothing
+    // is left behind. An upsertion's goes last, so that a refused password deletes nothing.
+    let before = leftovers(context, &alterations, false);
+    let mut after = leftovers(context, &alterations, true);
+    if !before.is_empty() {
+        submit(context, before).await?;
     }
-    submit(context, alterations).await
+    let results = submit(context, alterations).await?;
+    let changed = results.iter().filter(|(_, result)| result.is_ok());
+    let changed = changed.map(|(user, _)| user.as_str()).collect_btree::<BTreeSet<_>>();
+    after.retain(|leftover| changed.contains(leftover.user.as_str()));
+    if !after.is_empty() {
+        submit(context, after).await?;
+    }
+    Ok(results)
 }
 
-/// The deletions of the credentials that would outlive their user's last usable one.
-fn leftovers(context: &Context, alterations: &[ScramAlteration]) -> Vec<ScramAlteration> {
+/// The deletions of the credentials that would keep a password which the request's upsertions, or else
+/// its deletions, revoke.
+fn leftovers(context: &Context, alterations: &[ScramAlteration], of_upsertions: bool) -> Vec<ScramAlteration> {
     let (sasl, image) = (&context.node.config.sasl, context.node.image());
     let stored = image.credentials();
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
     for alteration in alterations {
         *named.entry(&alteration.user).or_default() += 1;
     }
-    let deletions = alterations.iter().filter(|one| one.credential.is_none());
-    let leftovers = deletions.filter_map(|deletion| {
-        let (user, deleted) = (&deletion.user, deletion.mechanism?);
-        let other = ScramMechanism::ALL.into_iter().find(|of| *of != deleted)?;
-        stored.scram(user, deleted).and(stored.scram(user, other))?;
-        let is_usable = |of| {
-            let mut listeners = sasl.listeners.values();
-            listeners.any(|own| sasl.password_mechanisms(own, stored, user).contains(&of))
+    let is_enabled = |mechanism: Mechanism| sasl.listeners.values().any(|own| own.has(mechanism));
+    let has_scram = |of: ScramMechanism| is_enabled(Mechanism::Scram(of));
+    let is_plain_alone = is_enabled(Mechanism::Plain) && !ScramMechanism::ALL.into_iter().any(has_scram);
+    let changes = alterations.iter().filter(|one| one.credential.is_some() == of_upsertions);
+    let leftovers = changes.filter_map(|change| {
+        let (user, changed) = (&change.user, change.mechanism?);
+        let other = ScramMechanism::ALL.into_iter().find(|of| *of != changed)?;
+        stored.scram(user, other)?;
+        let is_leftover = match stored.scram(user, changed) {
+            Some(_) if of_upsertions => is_plain_alone && changed == ScramMechanism::Sha256,
+            Some(_) => is_plain_alone || (has_scram(changed) && !has_scram(other)),
+            // PLAIN alone would ignore the new credential. A user that adds its own keeps its connection.
+            None => {
+                of_upsertions
+                    && is_plain_alone
+                    && changed == ScramMechanism::Sha256
+                    && context.principal != Principal::user(user)
+            }
         };
         // The controller refuses a user that is named twice.
-        (named[user.as_str()] == 1 && is_usable(deleted) && !is_usable(other)).then(|| {
-            ScramAlteration {
-                user: user.clone(),
-                mechanism: Some(other),
-                credential: None,
-            }
+        (is_leftover && named[user.as_str()] == 1).then(|| ScramAlteration {
+            user: user.clone(),
+            mechanism: Some(other),
+            credential: None,
         })
     });
     leftovers.collect()

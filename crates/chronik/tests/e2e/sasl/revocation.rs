@@ -101,6 +101,26 @@ fn with_plain_alone_the_old_password_fails_everywhere() {
 }
 
 #[test]
+fn with_plain_alone_a_change_of_the_sha_256_credential_revokes_the_old_password() {
+    let dir = data_dir();
+    let settings = [("sasl.enabled.mechanisms", "PLAIN")];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    let mut admin = connect_as(&node, "PLAIN", "admin", ADMIN_PASSWORD);
+    for (user, had, password) in [
+        ("changed", &[SHA256, SHA512][..], Some("new")),
+        ("added", &[SHA512][..], Some("new")),
+        ("deleted", &[SHA256, SHA512][..], None),
+    ] {
+        for mechanism in had {
+            admin.set_credential(mechanism, user, Some("old"));
+        }
+        admin.set_credential(SHA256, user, password);
+        let logins = ["old", "new"].map(|tried| connect(&node).plain(user, tried).is_ok());
+        assert_eq!(logins, [false, password.is_some()], "{user}");
+    }
+}
+
+#[test]
 fn with_plain_alone_a_user_with_only_a_sha_256_credential_logs_in() {
     let dir = data_dir();
     let settings = [("sasl.enabled.mechanisms", "PLAIN")];
