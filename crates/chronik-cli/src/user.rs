@@ -148,13 +148,14 @@ impl User {
 
     async fn set_password(&mut self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Outcome {
         let password = new_password(args, &self.name)?;
+        let had_both = self.credentials.len() > 1;
         let mut chosen = self.chosen(args, default);
         let login = self.client.options().connection.security.sasl.as_ref();
         // With PLAIN alone the login uses SHA-512, which a change of SHA-256 would delete.
         if login.is_some_and(|sasl| sasl.mechanism() == "PLAIN") && !self.credentials.is_empty() {
             chosen.reverse();
         }
-        for mechanism in chosen {
+        for &mechanism in &chosen {
             let current = self.credentials.get(&mechanism);
             let count = *args
                 .get_one("iterations")
@@ -167,7 +168,30 @@ impl User {
             set.await.map_err(explain)?;
             self.credentials.insert(mechanism, count);
         }
+        if had_both {
+            self.restore(&chosen, &password).await;
+        }
         Ok(())
+    }
+
+    /// A new password deletes the credential of a disabled mechanism; this sets it again if it is `chosen`.
+    /// A failure is no error: the password has changed, and it may have been that of this command's login.
+    async fn restore(&mut self, chosen: &[ScramMechanism], password: &Secret) {
+        let Ok(mut users) = self.client.users().await else {
+            return;
+        };
+        let left = users.remove(&self.name).unwrap_or_default();
+        for (mechanism, count) in self.credentials.clone() {
+            if left.contains_key(&mechanism) {
+                continue;
+            }
+            let iterations = NonZeroU32::new(count.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
+            let is_restored = chosen.contains(&mechanism)
+                && self.client.set_credential(&self.name, mechanism, password, iterations).await.is_ok();
+            if !is_restored {
+                self.credentials.remove(&mechanism);
+            }
+        }
     }
 
     fn report(&self, args: &ArgMatches, is_changed: bool, text: &str) -> Outcome {

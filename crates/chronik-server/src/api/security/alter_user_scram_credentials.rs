@@ -110,7 +110,6 @@ fn leftovers(context: &Context, alterations: &[ScramAlteration], of_upsertions: 
         let other = ScramMechanism::ALL.into_iter().find(|of| *of != changed)?;
         stored.scram(user, other)?;
         let is_leftover = match stored.scram(user, changed) {
-            Some(_) if of_upsertions => is_plain_alone && changed == ScramMechanism::Sha256,
             Some(_) => is_plain_alone || (has_scram(changed) && !has_scram(other)),
             // PLAIN alone would ignore the new credential. A user that adds its own keeps its connection.
             None => {

@@ -121,6 +121,25 @@ fn with_plain_alone_a_change_of_the_sha_256_credential_revokes_the_old_password(
 }
 
 #[test]
+fn a_changed_password_stays_revoked_when_the_other_mechanism_is_enabled() {
+    let dir = data_dir();
+    let start = |mechanisms: &str| {
+        let settings = [("sasl.enabled.mechanisms", mechanisms)];
+        launcher(dir.path(), &settings).start().unwrap()
+    };
+    let node = start(SHA512);
+    let mut admin = connect_as(&node, SHA512, "admin", ADMIN_PASSWORD);
+    for (mechanism, password) in [(SHA256, "old"), (SHA512, "old"), (SHA512, "new")] {
+        admin.set_credential(mechanism, "alice", Some(password));
+    }
+    drop(admin);
+    node.terminate().unwrap();
+    let node = start("SCRAM-SHA-256,SCRAM-SHA-512,PLAIN");
+    assert_eq!(ways_in(&node, "new"), [SHA512, "PLAIN", "page", "console"]);
+    assert_eq!(ways_in(&node, "old"), [""; 0]);
+}
+
+#[test]
 fn with_plain_alone_a_user_with_only_a_sha_256_credential_logs_in() {
     let dir = data_dir();
     let settings = [("sasl.enabled.mechanisms", "PLAIN")];

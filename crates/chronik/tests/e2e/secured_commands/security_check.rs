@@ -103,15 +103,18 @@ fn deleting_the_only_usable_credential_deletes_the_user() {
     let node = Secured::start("listener.name.sasl_ssl.sasl.enabled.mechanisms=SCRAM-SHA-256");
     node.ok("user create bob --password-file alice.secret --bootstrap @OPEN");
     let lines = [
-        "user set-password bob --mechanism SCRAM-SHA-256 --password-file alice.secret",
+        "user set-password bob --password-file alice.secret",
+        "user set-password bob --mechanism SCRAM-SHA-512 --password-file alice.secret",
         "user delete bob --mechanism SCRAM-SHA-256",
         "user delete alice",
         "user list",
     ];
     expect![[r#"
-        $ user set-password bob --mechanism SCRAM-SHA-256 --password-file alice.secret
+        $ user set-password bob --password-file alice.secret
         changed the password of bob
-        chronik: warning: the SCRAM-SHA-512 credential keeps its password, which logs in wherever that mechanism is enabled
+        $ user set-password bob --mechanism SCRAM-SHA-512 --password-file alice.secret
+        changed the password of bob
+        chronik: warning: the SCRAM-SHA-256 credential keeps its password, which logs in wherever that mechanism is enabled
         $ user delete bob --mechanism SCRAM-SHA-256
         deleted user bob
         $ user delete alice
