@@ -187,7 +187,11 @@ impl User {
             }
             let iterations = NonZeroU32::new(count.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
             let is_restored = chosen.contains(&mechanism)
-                && self.client.set_credential(&self.name, mechanism, password, iterations).await.is_ok();
+                && self
+                    .client
+                    .set_credential(&self.name, mechanism, password, iterations)
+                    .await
+                    .is_ok();
             if !is_restored {
                 self.credentials.remove(&mechanism);
             }

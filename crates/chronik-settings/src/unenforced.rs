@@ -206,13 +206,17 @@ impl NodeConfig {
         // A prefix with a listener's protocol in place of its name is a mistake.
         let is_own = |name: &str| {
             self.listeners.iter().any(|own| {
-                own.name == name || SecurityProtocol::parse(name) == Some(self.protocol_of(&own.name))
+                own.name == name
+                    || SecurityProtocol::parse(name) == Some(self.protocol_of(&own.name))
             })
         };
-        map.keys().filter(|name| !is_own(name.as_str())).any(|name| {
-            let is_named = |one: Mechanism| scope == Setting::scope(&format!("{name}.{}", one.name()));
-            scope == Setting::scope(name) || Mechanism::ALL.into_iter().any(is_named)
-        })
+        map.keys()
+            .filter(|name| !is_own(name.as_str()))
+            .any(|name| {
+                let is_named =
+                    |one: Mechanism| scope == Setting::scope(&format!("{name}.{}", one.name()));
+                scope == Setting::scope(name) || Mechanism::ALL.into_iter().any(is_named)
+            })
     }
 
     /// `rest` is what the prefix has after the listener's name.

@@ -109,7 +109,11 @@ impl NodeConfig {
 
     fn examine_internal(&self, internal: &Endpoint, found: &mut Findings) {
         if !self.has_cluster_secret() {
-            found.add("no_cluster_secret", self.restricts_clients(), Self::NO_CLUSTER_SECRET);
+            found.add(
+                "no_cluster_secret",
+                self.restricts_clients(),
+                Self::NO_CLUSTER_SECRET,
+            );
         }
         if self.previous_cluster_secret.is_some() {
             found.add("previous_cluster_secret", true, "nodes that lack the current cluster secret are still accepted; once every node has it, remove chronik.cluster.previous.secret or its file in another rolling restart");

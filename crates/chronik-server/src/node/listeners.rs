@@ -33,7 +33,10 @@ pub(super) async fn for_nodes(
         return Err(StartError::NoSecret(endpoint.clone()));
     }
     // Only the metadata shows the other nodes, so the check of the settings has not warned.
-    if config.cluster_secret.is_empty() && config.restricts_clients() && !config.has_internal_listener() {
+    if config.cluster_secret.is_empty()
+        && config.restricts_clients()
+        && !config.has_internal_listener()
+    {
         let warning = NodeConfig::NO_CLUSTER_SECRET;
         tracing::warn!(event = "settings", "{warning}");
     }

@@ -59,8 +59,14 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
             prefix,
         ),
         (&[SSL, "listener.name.sll.max.connections=1"], prefix),
-        (&[OUT, SHARED, "listener.name.fra.max.connections=1"], prefix),
-        (&[OUT, SHARED, "listener.name.ssl.max.connections=1"], prefix),
+        (
+            &[OUT, SHARED, "listener.name.fra.max.connections=1"],
+            prefix,
+        ),
+        (
+            &[OUT, SHARED, "listener.name.ssl.max.connections=1"],
+            prefix,
+        ),
         (
             &[
                 SASL_SSL,
@@ -101,7 +107,11 @@ fn what_is_applied_intended_or_harmless_still_starts() {
     let cases: &[&[&str]] = &[
         &[OUT],
         &[OUT, SHARED, "listener.name.far.ssl.truststore.location=t"],
-        &[OUT, SHARED, "listener.name.far.plain.connections.max.reauth.ms=1"],
+        &[
+            OUT,
+            SHARED,
+            "listener.name.far.plain.connections.max.reauth.ms=1",
+        ],
         &[OUT, KEY, INTERNAL],
         &[OUT, KEY, "chronik.http.tls=true"],
         &[OUT, KEY, "listener.security.protocol.map=OUT:PLAINTEXT"],

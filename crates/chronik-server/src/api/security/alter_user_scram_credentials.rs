@@ -16,7 +16,7 @@ use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
 };
-use chronik_settings::Mechanism;
+use chronik_settings::sasl::Mechanism;
 use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::super::{Access, Context, Handled, Handler, message};
@@ -84,7 +84,9 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     }
     let results = submit(context, alterations).await?;
     let changed = results.iter().filter(|(_, result)| result.is_ok());
-    let changed = changed.map(|(user, _)| user.as_str()).collect_btree::<BTreeSet<_>>();
+    let changed = changed
+        .map(|(user, _)| user.as_str())
+        .collect_btree::<BTreeSet<_>>();
     after.retain(|leftover| changed.contains(leftover.user.as_str()));
     if !after.is_empty() {
         submit(context, after).await?;
@@ -94,7 +96,11 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
 
 /// The deletions of the credentials that would keep a password which the request's upsertions, or else
 /// its deletions, revoke.
-fn leftovers(context: &Context, alterations: &[ScramAlteration], of_upsertions: bool) -> Vec<ScramAlteration> {
+fn leftovers(
+    context: &Context,
+    alterations: &[ScramAlteration],
+    of_upsertions: bool,
+) -> Vec<ScramAlteration> {
     let (sasl, image) = (&context.node.config.sasl, context.node.image());
     let stored = image.credentials();
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
@@ -103,8 +109,11 @@ fn leftovers(context: &Context, alterations: &[ScramAlteration], of_upsertions: 
     }
     let is_enabled = |mechanism: Mechanism| sasl.listeners.values().any(|own| own.has(mechanism));
     let has_scram = |of: ScramMechanism| is_enabled(Mechanism::Scram(of));
-    let is_plain_alone = is_enabled(Mechanism::Plain) && !ScramMechanism::ALL.into_iter().any(has_scram);
-    let changes = alterations.iter().filter(|one| one.credential.is_some() == of_upsertions);
+    let is_plain_alone =
+        is_enabled(Mechanism::Plain) && !ScramMechanism::ALL.into_iter().any(has_scram);
+    let changes = alterations
+        .iter()
+        .filter(|one| one.credential.is_some() == of_upsertions);
     let leftovers = changes.filter_map(|change| {
         let (user, changed) = (&change.user, change.mechanism?);
         let other = ScramMechanism::ALL.into_iter().find(|of| *of != changed)?;

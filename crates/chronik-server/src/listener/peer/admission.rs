@@ -119,7 +119,10 @@ mod tests {
     #[test]
     fn the_refusal_has_a_remedy_for_a_new_node_and_for_an_unknown_controller() {
         let why = refusal(member(1, 11));
-        assert!(why.contains("--cluster-secret-file") && why.contains("restart it"), "{why}");
+        assert!(
+            why.contains("--cluster-secret-file") && why.contains("restart it"),
+            "{why}"
+        );
     }
 
     #[test]
