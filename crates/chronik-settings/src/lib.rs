@@ -13,6 +13,7 @@ mod cluster;
 mod endpoint;
 mod entry_points;
 pub mod features;
+pub mod in_force;
 pub mod internal_topics;
 mod listeners;
 pub mod loggers;
