@@ -402,6 +402,22 @@ impl LogManager {
         Ok(())
     }
 
+    /// Stops the tasks where they are, as the end of the process would: nothing is checkpointed.
+    pub async fn abort(&self) {
+        let Tasks {
+            writer,
+            housekeeper,
+            remover,
+            cleaner,
+            ..
+        } = &*self.tasks;
+        let tasks = [writer, housekeeper, remover, cleaner].map(|task| task.lock().take());
+        tasks.iter().flatten().for_each(JoinHandle::abort);
+        for task in tasks.into_iter().flatten() {
+            let _ = task.await;
+        }
+    }
+
     /// How long the journal's write under way has taken so far. A disk that hangs fails nothing: it
     /// shows here.
     #[must_use]

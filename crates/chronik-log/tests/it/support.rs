@@ -42,12 +42,15 @@ pub(crate) fn env(disk: Arc<dyn Disk>) -> Env {
 
 pub(crate) struct RealWorld {
     dir: tempfile::TempDir,
+    /// Its tasks go on after a test has dropped it.
+    previous: Mutex<Option<LogManager>>,
 }
 
 impl RealWorld {
     pub(crate) fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
+            previous: Mutex::default(),
         }
     }
 
@@ -87,7 +90,24 @@ impl RealWorld {
         options: LogManagerOptions,
     ) -> (LogManager, RecoveryReport) {
         let env = env(Arc::new(RealDisk::new()));
-        LogManager::open(&env, self.path(), options).await.unwrap()
+        self.end_previous().await;
+        let (manager, report) = LogManager::open(&env, self.path(), options).await.unwrap();
+        *self.previous.lock().unwrap() = Some(manager.clone());
+        (manager, report)
+    }
+
+    /// Ends the manager that was opened last, and waits for the file operations that it has begun.
+    async fn end_previous(&self) {
+        let Some(previous) = self.previous.lock().unwrap().take() else {
+            return;
+        };
+        previous.abort().await;
+        let pool = tokio::runtime::Handle::current().metrics();
+        while pool.blocking_queue_depth() > 0
+            || pool.num_idle_blocking_threads() < pool.num_blocking_threads()
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 }
 
