@@ -13,11 +13,13 @@ pub enum ChronikVersion {
     Security = 3,
     /// Transactions: control batches, `__transaction_state` and the peer messages of its coordinator.
     Transactions = 4,
+    /// The peer message with which nodes check each other's TLS certificates.
+    TlsReports = 5,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Transactions;
+    pub const NEWEST: Self = Self::TlsReports;
 }

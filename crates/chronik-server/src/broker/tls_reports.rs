@@ -8,8 +8,8 @@
 //!           with one: verdict option (own chain, objection option string)
 //! chain:    list of sized DER certificates
 //! ```
-//! Only a node with TLS asks. A release without this message responds with an error, and counts as a
-//! node that did not respond, so the message needs no feature level.
+//! Only a node with TLS asks, and only nodes that have registered with support for level 5 of
+//! `chronik.version`. An older node counts as one that did not respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +19,10 @@ use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::task;
 use chronik_settings::INTERNAL_LISTENER;
 use chronik_tls::rustls::pki_types::CertificateDer;
-use chronik_types::NodeId;
+use chronik_types::{ChronikVersion, NodeId};
 
 use super::Broker;
+use super::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 use crate::security::tls::{TlsStatus, unix_seconds};
 
@@ -106,7 +107,13 @@ impl Broker {
         };
         let others = image.brokers().filter(|b| b.node != self.config.node_id);
         let calls: Vec<_> = others
-            .map(|broker| (broker.node, call(broker.node)))
+            .map(|broker| {
+                let is_supported = level_max(broker) >= ChronikVersion::TlsReports as i16;
+                (
+                    broker.node,
+                    is_supported.then(|| call(broker.node)).flatten(),
+                )
+            })
             .collect();
         let clock = &self.env.clock;
         let (deadline, mut responses) = (clock.now() + RESPONSE_MAX, Vec::new());
