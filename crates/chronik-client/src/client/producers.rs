@@ -55,13 +55,14 @@ impl ActiveProducer {
 
 type Described = BTreeMap<(String, PartitionId), Result<Vec<ActiveProducer>, ClientError>>;
 
+type ProducersByPartition = BTreeMap<(String, PartitionId), Vec<ActiveProducer>>;
+
 impl Client {
     /// The producers of each of these partitions.
     pub fn describe_producers<'a>(
         &'a self,
         partitions: &'a BTreeSet<(String, PartitionId)>,
-    ) -> BoxFuture<'a, Result<BTreeMap<(String, PartitionId), Vec<ActiveProducer>>, ClientError>>
-    {
+    ) -> BoxFuture<'a, Result<ProducersByPartition, ClientError>> {
         Box::pin(async move {
             let topics: BTreeSet<&str> =
                 partitions.iter().map(|(topic, _)| &**topic).collect_btree();

@@ -102,7 +102,7 @@ fn expiry(
     let (code, when) = match certificate.expiry_ms.saturating_sub(now) {
         ..0 => ("certificate_expired", "has expired".to_owned()),
         left if left > warning_ms => return None,
-        ..DAY_MS => ("certificate_expiring", "expires within a day".to_owned()),
+        0..DAY_MS => ("certificate_expiring", "expires within a day".to_owned()),
         left => (
             "certificate_expiring",
             format!("expires in {} days", left / DAY_MS),
