@@ -66,9 +66,14 @@ impl NodeConfig {
         self.prefixed_names()
             .try_for_each(|name| self.check_prefixed(name))?;
         self.check_client_auth()?;
+        // A default that is written out, as in a template, asks for nothing; it only gets a warning.
+        let is_changed = |name: &&str| {
+            let default = Setting::by_name(name).map(|row| row.default);
+            self.is_set(name) && self.unmasked(name) != default
+        };
         let mut listeners = self.listeners.iter();
         if let Some(open) = listeners.find(|own| self.is_anonymous(&own.name))
-            && let Some(name) = SASL.into_iter().find(|name| self.is_set(name))
+            && let Some(name) = SASL.into_iter().find(is_changed)
             && self.sasl.listeners.is_empty()
         {
             let problem = format!(
