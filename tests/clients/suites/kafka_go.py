@@ -24,8 +24,9 @@ WITHOUT = ["idempotent", "pause", "group_static_member", "group_cooperative"]
 register("kafka_go", lambda context: Steered(context, [PROGRAM]), PROGRAM, without=WITHOUT, seen=seen)
 
 
+# Beside its reassignments, kafka-reassign-partitions lists them and clears no throttle.
 @harness.test("kafka_go.compacted_after_leader_changes", [*harness.RECORDS, "AlterPartitionReassignments"],
-              installed=PROGRAM, alone=False, seconds_max=120)
+              installed=PROGRAM, alone=False, seconds_max=120, undisturbed=True)
 def compacted_after_leader_changes(context: harness.Context) -> None:
     """Compaction removes every record of three leader epochs. The reader panics on two empty batches in a row."""
     config = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
