@@ -54,7 +54,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 /// The cargo that runs us.
 pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command(cargo_program());
-    command.args(args).envs(cargo_variables());
+    set_cargo_variables(command.args(args));
     command
 }
 
@@ -62,13 +62,21 @@ pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
 pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command("nice");
     command.args(["-n", "19"]).arg(cargo_program()).args(args);
-    command.envs(cargo_variables());
+    set_cargo_variables(&mut command);
     command
 }
 
-/// CI builds from nothing, where writing incremental caches only costs time.
-fn cargo_variables() -> Option<(&'static str, &'static str)> {
-    in_ci().then_some(("CARGO_INCREMENTAL", "0"))
+fn set_cargo_variables(command: &mut Command) {
+    // CI builds from nothing, where writing incremental caches only costs time.
+    command.envs(in_ci().then_some(("CARGO_INCREMENTAL", "0")));
+    // `cargo run` has set these for the task runner. ring's build script watches them, so ring and all
+    // crates above it would compile again after every change between `cargo` and `cargo xtask`.
+    let is_inherited = |name: &str| name.starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR";
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(is_inherited) {
+            command.env_remove(name);
+        }
+    }
 }
 
 fn cargo_program() -> OsString {
