@@ -4,7 +4,8 @@
 //! grant every pre-vote. Appends with entries get their own long timeout: openraft's is the
 //! heartbeat interval, and one slow sync over there would make us send megabytes again.
 //! A member that answers with less than it has acknowledged runs on an old copy of its disk: it
-//! counts as unreachable, and is told so.
+//! counts as unreachable, and is told so. Only what it acknowledged before the request counts,
+//! because responses on different connections overtake each other.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -168,6 +169,7 @@ impl Peer {
         } else {
             (RpcClass::Append, self.network.timing.append_timeout)
         };
+        let before = self.acknowledged(Some(request.vote));
         let answer = (!has_later_commit(request)).then(|| {
             self.call(
                 class,
@@ -187,7 +189,7 @@ impl Peer {
             match &response {
                 AppendResponse::Success => peer.acknowledge(vote, last, committed),
                 AppendResponse::PartialSuccess(upto) => peer.acknowledge(vote, *upto, committed),
-                AppendResponse::Conflict => peer.check_lacking(vote, previous).await?,
+                AppendResponse::Conflict => peer.check_lacking(vote, previous, before).await?,
                 AppendResponse::HigherVote(_) => {}
             }
             Ok(response)
@@ -208,24 +210,43 @@ impl Peer {
         acknowledged.get(&self.to)?.last(leader)
     }
 
-    /// Whether a member that tells this leader that it lacks an entry is believable.
+    /// Checks a response that lacks an entry. `before` is what was acknowledged when the request was sent.
     async fn check_lacking(
         &self,
         leader: Vote,
         lacks: Option<LogId>,
+        before: Option<LogId>,
     ) -> Result<(), RPCError<TypeConfig>> {
-        let had = self.acknowledged(Some(leader));
-        match had.filter(|_| lacks.is_some() && lacks <= had) {
-            Some(had) => Err(self.forgotten(had).await),
-            None => Ok(()),
-        }
+        let contradicts = |had: &LogId| lacks.is_some_and(|lacks| lacks <= *had);
+        self.check(before, self.acknowledged(Some(leader)), contradicts)
+            .await
     }
 
-    /// Whether a member that has no more than this is believable.
-    async fn check_last(&self, last: Option<LogId>) -> Result<(), RPCError<TypeConfig>> {
-        match self.acknowledged(None).filter(|had| last < Some(*had)) {
-            Some(had) => Err(self.forgotten(had).await),
+    /// Checks a response that names the member's last entry, like [`Self::check_lacking`].
+    async fn check_last(
+        &self,
+        last: Option<LogId>,
+        before: Option<LogId>,
+    ) -> Result<(), RPCError<TypeConfig>> {
+        self.check(before, self.acknowledged(None), |had| last < Some(*had))
+            .await
+    }
+
+    async fn check(
+        &self,
+        before: Option<LogId>,
+        now: Option<LogId>,
+        contradicts: impl Fn(&LogId) -> bool,
+    ) -> Result<(), RPCError<TypeConfig>> {
+        match now.filter(&contradicts) {
             None => Ok(()),
+            Some(had) if before.as_ref().is_some_and(&contradicts) => {
+                Err(self.forgotten(had).await)
+            }
+            // openraft must not see it either: it would take it for a log that went back.
+            Some(_) => Err(RPCError::Network(NetworkError::from_string(
+                "a later acknowledgement has overtaken the response",
+            ))),
         }
     }
 
@@ -252,12 +273,12 @@ impl Peer {
         request: &VoteRequest<TypeConfig>,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = rpc::encode_vote(request);
+        let (body, before) = (rpc::encode_vote(request), self.acknowledged(None));
         let answer = self
             .call(RpcClass::Heartbeat, kind, &body, option.soft_ttl())
             .await?;
         let response = rpc::decode_vote_response(&answer).map_err(malformed)?;
-        self.check_last(response.last_log_id).await?;
+        self.check_last(response.last_log_id, before).await?;
         Ok(response)
     }
 
@@ -464,14 +485,95 @@ mod tests {
         let entry = |index| Some(wire::log_id(1, index));
         let (leader, later) = (Vote::new(1, Member::from(1)), Vote::new(2, Member::from(1)));
         peer.acknowledge(leader, entry(6), entry(5));
-        assert!(peer.check_last(entry(5)).await.is_ok());
-        assert!(peer.check_lacking(leader, entry(7)).await.is_ok());
+        assert!(peer.check_last(entry(5), entry(5)).await.is_ok());
+        assert!(
+            peer.check_lacking(leader, entry(7), peer.acknowledged(Some(leader)))
+                .await
+                .is_ok()
+        );
         // Another leader may undo what was not committed.
-        assert!(peer.check_lacking(later, entry(6)).await.is_ok());
+        assert!(
+            peer.check_lacking(later, entry(6), peer.acknowledged(Some(later)))
+                .await
+                .is_ok()
+        );
         assert!(ear.0.lock().is_empty());
-        assert!(peer.check_last(entry(4)).await.is_err());
-        assert!(peer.check_lacking(later, entry(5)).await.is_err());
-        assert!(peer.check_lacking(leader, entry(6)).await.is_err());
+        assert!(peer.check_last(entry(4), entry(5)).await.is_err());
+        assert!(
+            peer.check_lacking(later, entry(5), peer.acknowledged(Some(later)))
+                .await
+                .is_err()
+        );
+        assert!(
+            peer.check_lacking(leader, entry(6), peer.acknowledged(Some(leader)))
+                .await
+                .is_err()
+        );
         assert_eq!(*ear.0.lock(), [RpcKind::Forgotten; 3]);
+    }
+
+    /// Notes what is sent, and responds late, as a member with an empty log.
+    #[derive(Debug, Default)]
+    struct Slow(Mutex<Vec<RpcKind>>);
+
+    impl Transport for Slow {
+        fn call(
+            &self,
+            _to: &Member,
+            _address: &Address,
+            _class: RpcClass,
+            kind: RpcKind,
+            _message: Bytes,
+        ) -> TransportFuture {
+            self.0.lock().push(kind);
+            let vote = VoteResponse::new(Vote::new(1, Member::from(1)), None, true);
+            let response = match kind {
+                RpcKind::Vote => rpc::encode_vote_response(&vote),
+                _ => rpc::encode_append_response(&AppendResponse::Conflict),
+            };
+            Box::pin(async move {
+                tokio::task::yield_now().await;
+                Ok(response)
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_response_that_an_acknowledgement_has_overtaken_is_no_loss_of_entries() {
+        let slow = Arc::<Slow>::default();
+        let network = Network {
+            me: Member::from(1),
+            cluster_id: Arc::default(),
+            timing: RaftTiming::default(),
+            transport: Arc::<Slow>::clone(&slow),
+            acknowledged: Arc::default(),
+        };
+        let peer = network.peer(Member::from(2), &Address::default(), RpcClass::Heartbeat);
+        let (vote, entry) = (
+            Vote::new_committed(1, Member::from(1)),
+            Some(wire::log_id(1, 3)),
+        );
+        let heartbeat = AppendRequest {
+            vote,
+            prev_log_id: entry,
+            entries: Vec::new(),
+            leader_commit: entry,
+        };
+        let (ballot, option) = (
+            VoteRequest::new(vote, None),
+            RPCOption::new(Duration::from_secs(60)),
+        );
+        let (appended, voted, ()) = tokio::join!(
+            biased;
+            peer.append(&heartbeat, &option),
+            peer.ask_vote(RpcKind::Vote, &ballot, &option),
+            async { peer.acknowledge(vote, entry, entry) },
+        );
+        assert!(appended.is_err() && voted.is_err());
+        assert_eq!(*slow.0.lock(), [RpcKind::Append, RpcKind::Vote]);
+
+        // The same response to a request that follows the acknowledgement is a loss.
+        assert!(peer.append(&heartbeat, &option).await.is_err());
+        assert_eq!(slow.0.lock().last(), Some(&RpcKind::Forgotten));
     }
 }
