@@ -17,12 +17,16 @@ mod error;
 
 pub use error::DecodeError;
 
+/// A partition of a Fetch response, the element with the most tagged fields, has three.
+const TAGS_PER_ELEMENT: usize = 4;
+
 /// What one request may cost, all its arrays together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// Array elements.
     pub elements_max: usize,
-    /// Tagged fields, known and unknown.
+    /// Tagged fields, known and unknown. Each array element allows four more, because a message may have
+    /// tagged fields for every partition.
     pub tagged_max: usize,
     /// Bytes allocated for arrays; the frame itself is not counted.
     pub memory_max: usize,
@@ -180,11 +184,13 @@ impl Decoder {
         let offset = self.position;
         let count = self.varint()? as usize;
         let total = self.tags.saturating_add(count);
-        if total > self.limits.tagged_max {
+        let for_elements = self.elements * TAGS_PER_ELEMENT;
+        let max = self.limits.tagged_max.saturating_add(for_elements);
+        if total > max {
             return Err(DecodeError::TooManyTags {
                 offset,
                 count: total,
-                max: self.limits.tagged_max,
+                max,
             });
         }
         self.tags = total;

@@ -73,7 +73,7 @@ use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
-use crate::resources::request_budget::RequestReservation;
+use crate::resources::request_budget::{RequestReservation, pending_produce_bytes};
 use crate::security::quota::{Mute, RequestQuota};
 use crate::telemetry::clients::{ClientActivity, ClientRequest};
 
@@ -250,6 +250,8 @@ pub(crate) struct Context {
     pub(crate) client_id: Option<Str>,
     /// The size of the request body on the wire.
     pub(crate) body_bytes: usize,
+    /// The same with the header.
+    frame_bytes: usize,
     pub(crate) memory: Arc<RequestMemory>,
     /// `None` if no quota applies to the client.
     pub(crate) quota: Option<Arc<RequestQuota>>,
@@ -291,7 +293,7 @@ pub(crate) enum Refused {
     Header(HeaderError),
     /// The API or version is not served.
     Unsupported { api_key: ApiKey, version: i16 },
-    /// The body is malformed.
+    /// The body is malformed, or has more entries than its limits allow.
     Body { api_key: ApiKey, error: DecodeError },
     /// The response cannot be encoded in the request's version, which is a bug.
     Unencodable { api_key: ApiKey, error: EncodeError },
@@ -310,6 +312,14 @@ impl fmt::Display for Refused {
             Self::Unsupported { api_key, version } => {
                 write!(f, "{} version {version} is not supported", api_key.name())
             }
+            Self::Body {
+                api_key,
+                error: error @ (DecodeError::MemoryExceeded { .. } | DecodeError::TooManyElements { .. }),
+            } => write!(
+                f,
+                "a {} request has too many entries, send them in several requests: {error}",
+                api_key.name()
+            ),
             Self::Body { api_key, error } => {
                 write!(f, "malformed {} request: {error}", api_key.name())
             }
@@ -406,6 +416,7 @@ pub(crate) async fn admit(
         correlation_id: header.correlation_id,
         client_id: header.client_id.clone(),
         body_bytes: header.body.len(),
+        frame_bytes: request_bytes,
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
     (api.call)(context, header, limits).await
@@ -471,11 +482,11 @@ fn call<H: Handler>(
             responder.count(api_key);
             Refused::Body { api_key, error }
         })?;
+        context.memory.shrink_to(match H::IS_PIPELINED {
+            true => context.frame_bytes + pending_produce_bytes(context.frame_bytes, charged),
+            false => context.body_bytes + charged,
+        });
         drop(frame);
-        // A pipelined request keeps its whole reservation: it also covers the pending response.
-        if !H::IS_PIPELINED {
-            context.memory.shrink_to(context.body_bytes + charged);
-        }
         let handled = match H::ACCESS.deny(&context, &request) {
             Some(denial) => denial.into(),
             None => {

@@ -129,9 +129,9 @@ fn tagged_fields_are_counted_over_the_whole_request() {
         frame.put_bytes(0, 5);
         decode::<DeleteTopicsRequest>(frame, 6, Limits::default()).0
     };
-    assert!(request(100).is_ok());
+    assert!(request(104).is_ok());
     assert!(matches!(
-        request(101),
-        Err(DecodeError::TooManyTags { count: 10_100, .. })
+        request(105),
+        Err(DecodeError::TooManyTags { count: 10_500, .. })
     ));
 }

@@ -17,7 +17,9 @@ use tokio::io::{AsyncReadExt, BufReader};
 
 use super::sender_pace::SenderPace;
 use crate::resources::memory_budget::Pressure;
-use crate::resources::request_budget::{RequestBudget, RequestReservation, SMALL_REQUEST_BYTES};
+use crate::resources::request_budget::{
+    RequestBudget, RequestReservation, SMALL_REQUEST_BYTES, decode_bytes_max,
+};
 
 /// A frame that has begun must go on within this time.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,7 +59,7 @@ impl Frame {
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
         let is_produce = api_key == ApiKey::Produce as i16;
-        let mut reservation = budget.begin(size, memory_for(is_produce, size), is_produce);
+        let mut reservation = budget.begin(size, decode_bytes_max(is_produce, size), is_produce);
         reservation.set_established();
         reservation.complete().await;
         Ok(Self {
@@ -312,7 +314,7 @@ impl FrameReader {
         let capacity = size.min(SMALL_REQUEST_BYTES);
         let mut bytes = BytesMut::with_capacity(capacity);
         bytes.put_slice(&self.head[4..]);
-        let decode_bytes = memory_for(is_produce, size);
+        let decode_bytes = decode_bytes_max(is_produce, size);
         let mut reservation = self.budget.begin(size, decode_bytes, is_produce);
         if self.is_established {
             reservation.set_established();
@@ -323,16 +325,6 @@ impl FrameReader {
             size,
             reservation,
         })
-    }
-}
-
-/// Bytes of arrays that decoding may allocate. An honest Produce has 61 bytes of batch behind
-/// every element; elsewhere the smallest element of three bytes takes below 100 in memory.
-fn memory_for(is_produce: bool, size: usize) -> usize {
-    if is_produce {
-        size / 2 + 4 * 1024
-    } else {
-        (size * 32 + 4 * 1024).min(64 << 20)
     }
 }
 

@@ -19,6 +19,24 @@ use super::memory_budget::{Pressure, Waiting};
 /// requests leave memory free for it.
 pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
 
+/// The bytes of arrays that decoding a request of `size` bytes may allocate.
+///
+/// A Produce is densest with one empty batch per topic: 71 bytes that decode to 112. In other APIs an
+/// element takes at most 32 times its size on the wire, and a request has a million elements at most.
+pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
+    match is_produce {
+        true => (size * 2).max(pending_produce_bytes(size, 0)),
+        false => size * 32 + 4096,
+    }
+    .min(128 << 20)
+}
+
+/// What a Produce of `size` bytes, whose arrays took `decoded` bytes, holds besides its frame until it
+/// is acknowledged: its response and its waits for the acks.
+pub(crate) fn pending_produce_bytes(size: usize, decoded: usize) -> usize {
+    (size / 2).max(decoded * 2) + 4096
+}
+
 /// The pool. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestBudget(Arc<Shared>);
@@ -223,6 +241,9 @@ impl RequestReservation {
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         assert!(self.is_complete, "only a complete request shrinks");
         let above = self.claim.held.saturating_sub(bytes);
+        if above == 0 {
+            return;
+        }
         self.claim.held -= above;
         self.budget
             .change(|ledger| ledger.release(self.claim.key, above));

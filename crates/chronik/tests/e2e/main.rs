@@ -12,6 +12,7 @@ mod configs;
 mod console;
 mod consume;
 mod containers;
+mod dense_requests;
 mod deployment;
 mod disk;
 mod every_version;
