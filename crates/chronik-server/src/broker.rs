@@ -22,6 +22,7 @@ use chronik_controller::{
 use chronik_io::Env;
 use chronik_settings::advertised;
 use chronik_settings::broker::BrokerSettings;
+use chronik_settings::in_force::{Adjustments, InForce};
 use chronik_settings::internal_topics::creatable;
 use chronik_settings::{Endpoint, NodeConfig};
 use chronik_types::{
@@ -67,6 +68,8 @@ const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Broker {
     pub(crate) env: Env,
     pub(crate) config: Arc<NodeConfig>,
+    /// What the node has made of `config` on this machine.
+    pub(crate) adjustments: Adjustments,
     pub(crate) addresses: Addresses,
     pub(crate) security: Security,
 
@@ -134,6 +137,15 @@ impl Broker {
     /// The newest image whose effects are in place here.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.image.borrow().clone()
+    }
+
+    /// The settings that are in force with this image.
+    pub(crate) fn in_force<'a>(&'a self, image: &'a MetadataImage) -> InForce<'a> {
+        let config = &*self.config;
+        InForce {
+            settings: BrokerSettings { image, config },
+            adjustments: &self.adjustments,
+        }
     }
 
     /// The cluster this node belongs to; `None` before it is formed.

@@ -7,6 +7,7 @@
 //! [`Node::start`] returns when the listeners are bound: no stage waits for consensus; that is
 //! the lifecycle's state. A single node takes the same path with a quorum of one.
 
+mod adjustments;
 mod background;
 mod budgets;
 mod construct;

@@ -11,6 +11,7 @@ use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
 use chronik_types::NodeId;
 
+use crate::in_force::MIN_ISR;
 use crate::sasl::ADMIN_USER;
 use crate::{NodeConfig, Setting};
 
@@ -79,6 +80,14 @@ impl<'a> BrokerSettings<'a> {
                 origin,
             })
         })
+    }
+
+    /// Those of [`Self::given`] that have an effect. The controller and all leaders must agree on the
+    /// settings of elections, so only their cluster-wide value applies.
+    pub fn used(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
+        let is_cluster_wide = matches!(name, MIN_ISR | "unclean.leader.election.enable");
+        let given = self.given(name);
+        given.filter(move |found| !is_cluster_wide || found.origin == Origin::Cluster)
     }
 
     /// What counts where nobody set anything: Kafka's default, or for what is ours to choose at

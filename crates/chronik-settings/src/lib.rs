@@ -11,6 +11,7 @@ pub mod broker;
 mod cluster;
 mod endpoint;
 pub mod features;
+pub mod in_force;
 pub mod internal_topics;
 mod listeners;
 pub mod loggers;

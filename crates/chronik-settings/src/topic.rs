@@ -59,18 +59,17 @@ pub fn effective<'a>(
         return found(value, Origin::Topic);
     }
     if name == "chronik.durability" {
-        // What the cluster was formed with is told as a setting only where it is not the default.
+        // The cluster's value comes from `--durability`. MirrorMaker 2 copies values of the dynamic
+        // sources to the target cluster, and Kafka refuses this name.
         let class = image.durability(topic).as_str();
         let origin = match class == row.default {
             true => Origin::Default,
-            false => Origin::Cluster,
+            false => Origin::StaticBroker,
         };
         return found(class, origin);
     }
     let broker = BrokerSettings { image, config };
-    let given = row
-        .broker_synonym
-        .and_then(|name| broker.given(name).next());
+    let given = row.broker_synonym.and_then(|name| broker.used(name).next());
     given.or_else(|| found(row.default, Origin::Default))
 }
 

@@ -15,7 +15,6 @@ use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateT
 use chronik_protocol::generated::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
-use chronik_settings::topic::effective;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicName};
 
 use super::access::denial_error;
@@ -161,14 +160,16 @@ fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<Creatab
         return Vec::new();
     };
     let image = context.node.image();
+    let in_force = context.node.in_force(&image);
+    let replicas = usize::try_from(created.replication_factor).unwrap_or(1);
     chronik_controller::topic_config::TOPIC_CONFIGS
         .iter()
         .filter_map(|row| {
             let own = created.configs.get(row.name);
-            let found = effective(&image, &context.node.config, &topic, row.name)?;
+            let found = in_force.topic_setting(&topic, replicas, row.name)?;
             Some(CreatableTopicConfigs {
                 name: row.name.into(),
-                value: Some(own.map_or(found.value, String::as_str).into()),
+                value: Some(own.map_or(&*found.text, String::as_str).into()),
                 read_only: false,
                 config_source: match own {
                     Some(_) => chronik_settings::broker::Origin::Topic as i8,

@@ -20,7 +20,6 @@ use chronik_protocol::generated::describe_configs_request::{
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
 };
-use chronik_settings::broker::BrokerSettings;
 use chronik_types::ErrorCode;
 
 use self::entries::{Entries, Wanted};
@@ -47,10 +46,7 @@ impl Handler for DescribeConfigs {
     ) -> Handled<DescribeConfigsResponse> {
         let image = context.node.image();
         let entries = Entries {
-            broker: BrokerSettings {
-                image: &image,
-                config: &context.node.config,
-            },
+            in_force: context.node.in_force(&image),
             log_levels: &*context.node.log_levels,
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
@@ -129,7 +125,7 @@ impl<'a> Results<'a> {
         while let Some(asked) = self.rest.first()
             && self.frame.as_ref().is_ok_and(&has_space)
         {
-            let own = self.entries.broker.config.node_id;
+            let own = self.context.node.config.node_id;
             let wanted = Wanted::new(asked.configuration_keys.as_deref());
             let (kind, name) = (asked.resource_type, &asked.resource_name);
             let found = authorize(self.context, AclOperation::DescribeConfigs, kind, name)
@@ -191,7 +187,10 @@ fn describe(
     Ok(match resource {
         Resource::Loggers => entries.loggers(wanted),
         Resource::Stored(ConfigResource::Topic(name)) => {
-            let found = context.resolve_topic(entries.broker.image, TopicKey::Name(name.as_str()));
+            let found = context.resolve_topic(
+                entries.in_force.settings.image,
+                TopicKey::Name(name.as_str()),
+            );
             found.map_err(ApiError::bare)?;
             entries.topic(name, wanted)
         }
@@ -227,6 +226,8 @@ mod tests {
 
     use super::*;
     use crate::telemetry::log_levels::NoLogLevels;
+    use chronik_settings::broker::BrokerSettings;
+    use chronik_settings::in_force::{Adjustments, InForce};
     use chronik_settings::{NodeConfig, Source};
 
     #[test]
@@ -237,9 +238,12 @@ mod tests {
         let config = NodeConfig::resolve([(NAME.to_owned(), secret, Source::Environment)]);
         let config = config.expect("is legal");
         let entries = Entries {
-            broker: BrokerSettings {
-                image: &image,
-                config: &config,
+            in_force: InForce {
+                settings: BrokerSettings {
+                    image: &image,
+                    config: &config,
+                },
+                adjustments: &Adjustments::default(),
             },
             log_levels: &NoLogLevels,
             synonyms: true,

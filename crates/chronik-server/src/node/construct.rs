@@ -15,6 +15,7 @@ use chronik_settings::{
 use chronik_types::BrokerEpoch;
 use tokio::sync::watch;
 
+use super::adjustments::Derived;
 use super::sizing::Sizing;
 use super::{Node, StartError, background, budgets, listeners, storage};
 use crate::broker::fetch_session::FetchSessions;
@@ -313,13 +314,23 @@ fn broker(
     let transactions =
         TransactionCoordinator::new(env, config, Arc::clone(replicas), budgets.transactions);
     let recovery = Recovery::new(env.clock.clone(), raft.clone(), Arc::clone(peers));
+    let cold_reads = ColdReadThrottle::new(config.old_reads_bytes_per_second);
+    let derived = Derived {
+        budgets: &budgets.clients,
+        cold_reads: &cold_reads,
+        logs: &storage::sized_options(env, config, &storage.data_dir),
+        space: storage.disk_space.latest(),
+        sessions: cluster.sessions.timing(),
+        internal: cluster.internal.as_ref(),
+    };
     Broker {
+        adjustments: derived.adjustments(config),
         addresses: Addresses {
             advertised: listeners::advertised(config, &cluster.kafka),
             internal: cluster.internal.clone(),
         },
         budgets: budgets.clients,
-        cold_reads: ColdReadThrottle::new(config.old_reads_bytes_per_second),
+        cold_reads,
         data_dir: Arc::clone(&storage.data_dir),
         disk_space: Arc::clone(&storage.disk_space),
         replicas: Arc::clone(replicas),

@@ -59,13 +59,12 @@ async fn place_journal(
     Ok(())
 }
 
-/// Opens all logs, as of the journal's end.
-pub(super) async fn recover(
+/// The options of the logs on this volume.
+pub(super) fn sized_options(
     env: &Env,
     config: &NodeConfig,
     data_dir: &DataDir,
-    progress: Arc<Progress>,
-) -> Result<(LogManager, RecoveryReport), StartError> {
+) -> LogManagerOptions {
     let mut options = LogManagerOptions {
         // Compaction frees space, so it may go on where produce is refused already.
         cleaner_free_bytes_min: env.disk.space(&data_dir.path).map_or(0, |space| {
@@ -74,6 +73,17 @@ pub(super) async fn recover(
         ..log_options(config)
     };
     Sizing::new(env, config, &data_dir.path).limit_logs(&mut options);
+    options
+}
+
+/// Opens all logs, as of the journal's end.
+pub(super) async fn recover(
+    env: &Env,
+    config: &NodeConfig,
+    data_dir: &DataDir,
+    progress: Arc<Progress>,
+) -> Result<(LogManager, RecoveryReport), StartError> {
+    let options = sized_options(env, config, data_dir);
     let (logs, report) = LogManager::open_with_progress(env, &data_dir.path, options, progress)
         .await
         .map_err(StartError::Log)?;

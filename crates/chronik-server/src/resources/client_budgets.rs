@@ -12,3 +12,10 @@ pub(crate) struct ClientBudgets {
     /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
     pub(crate) connection_slots: Budget,
 }
+
+impl ClientBudgets {
+    /// The bytes of records in one Fetch response, apart from its first batch.
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
+        self.replies.total() / 4
+    }
+}

@@ -42,6 +42,11 @@ impl ColdReadThrottle {
         }
     }
 
+    /// Bytes per second; `None` is unlimited.
+    pub(crate) const fn rate(&self) -> Option<u64> {
+        self.rate
+    }
+
     /// A producer writes.
     pub(crate) fn note_write(&self, now: Instant) {
         self.written.store(now.as_nanos(), Ordering::Relaxed);

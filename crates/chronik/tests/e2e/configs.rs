@@ -13,6 +13,7 @@ use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, fetch_request, produce, read_all};
 
 mod command;
+mod in_force;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -35,7 +36,7 @@ async fn start(dir: &tempfile::TempDir) -> (Node, Connection) {
 
 /// The configurations of a resource by name, with everything that is told of them; panics
 /// if it is refused.
-async fn describe(
+pub(crate) async fn describe(
     connection: &Connection,
     kind: i8,
     name: &str,
@@ -163,6 +164,10 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
     let mut differences = Vec::new();
     for (scope, kind, name) in scopes {
         let mut here = describe(&connection, kind, name).await;
+        // A small volume lowers the value in force, but not the default among the synonyms.
+        if let Some(config) = here.get_mut("segment.bytes") {
+            config.value = config.synonyms[0].value.clone();
+        }
         let expected = reference.iter().filter(|((of, _), _)| *of == scope);
         for ((_, name), kafka) in expected {
             match here.remove(*name).map(|config| told(&config)) {
@@ -194,7 +199,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         broker log.dirs: LIST null read-only -, here LIST ./chronik-data read-only -
         broker node.id: INT null read-only -, here INT 1 read-only -
         broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -
-        broker transaction.state.log.min.isr: INT 2 read-only -, here INT null read-only -"#]]
+        broker transaction.state.log.min.isr: INT 2 read-only -, here INT 1 read-only -"#]]
     .assert_eq(&differences.join("\n"));
     let page = chronik_testkit::repository_file("docs/compatibility.md");
     let rows = chronik_testkit::repository_file("docs/configurations.md");

@@ -13,7 +13,7 @@ use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
 use chronik_settings::broker::{BrokerSettings, Effective, Origin};
-use chronik_settings::topic::effective;
+use chronik_settings::in_force::{InForce, MIN_ISR, Value, default_min_isr};
 use chronik_settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
 use chronik_types::{CollectBTree, TopicName};
 
@@ -21,7 +21,7 @@ use crate::telemetry::log_levels::LogLevels;
 
 /// What is shown of each configuration, and of what.
 pub(super) struct Entries<'a> {
-    pub(super) broker: BrokerSettings<'a>,
+    pub(super) in_force: InForce<'a>,
     pub(super) log_levels: &'a dyn LogLevels,
     /// Whether to say every place that a value could come from.
     pub(super) synonyms: bool,
@@ -82,11 +82,16 @@ impl Entries<'_> {
     }
 
     /// Everything a broker's configuration could be, the one that counts first: also under the
-    /// names that Kafka falls back to.
-    fn chain<'n>(&self, name: &'n str) -> Vec<(&'n str, Effective<'_>)> {
+    /// names that Kafka falls back to. The default of `min.insync.replicas` depends on `replicas`.
+    fn chain<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         let names = std::iter::once(name).chain(fallbacks(name).iter().copied());
-        let found = |name| {
-            let all = self.broker.given(name).chain(self.broker.default(name));
+        let settings = self.in_force.settings;
+        let found = |name: &'n str| {
+            let default = match name {
+                MIN_ISR => Some(by_default(MIN_ISR, default_min_isr(replicas)).1),
+                _ => settings.default(name),
+            };
+            let all = settings.given(name).chain(default);
             all.map(move |found| (name, found))
         };
         names.flat_map(found).collect()
@@ -94,9 +99,9 @@ impl Entries<'_> {
 
     /// The chain of what gives a topic its default. Kafka says nothing of the names it falls back
     /// to unless somebody has set the first.
-    fn chain_of_topic<'n>(&self, name: &'n str) -> Vec<(&'n str, Effective<'_>)> {
-        match self.broker.value(name) {
-            Some(_) => self.chain(name),
+    fn chain_of_topic<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
+        match self.in_force.settings.value(name) {
+            Some(_) => self.chain(name, replicas),
             None => Vec::new(),
         }
     }
@@ -106,7 +111,8 @@ impl Entries<'_> {
         topic: &TopicName,
         wanted: &Wanted<'_>,
     ) -> Vec<DescribeConfigsResourceResult> {
-        let BrokerSettings { image, config } = self.broker;
+        let image = self.in_force.settings.image;
+        let replicas = self.in_force.replicas_of(topic.as_str()).unwrap_or(1);
         let own = ConfigResource::Topic(topic.clone());
         let rows = TOPIC_CONFIGS.iter().filter(|row| wanted.has(row.name));
         let rows = rows.map(|row| {
@@ -116,15 +122,16 @@ impl Entries<'_> {
             });
             let mut synonyms: Vec<_> = set.map(|found| (row.name, found)).into_iter().collect();
             if let Some(name) = row.broker_synonym {
-                synonyms.extend(self.chain_of_topic(name));
+                synonyms.extend(self.chain_of_topic(name, replicas));
             }
+            let value = self.in_force.topic_setting(topic, replicas, row.name);
             self.write(Entry {
                 name: row.name,
                 kind: Some(row.kind),
                 sensitive: false,
                 read_only: false,
                 doc: row.doc,
-                value: effective(image, config, topic, row.name),
+                value: value.as_ref().map(Value::as_effective),
                 synonyms,
             })
         });
@@ -137,7 +144,7 @@ impl Entries<'_> {
         let known = BROKER_CONFIGS.iter().map(|row| row.name);
         let known = known.filter(|name| !is_listed_only_when_set(name));
         let ours = SETTINGS.iter().map(|setting| setting.name);
-        let BrokerSettings { image, config } = self.broker;
+        let BrokerSettings { image, config } = self.in_force.settings;
         let dynamic = [
             ConfigResource::Broker(config.node_id),
             ConfigResource::ClusterDefault,
@@ -148,13 +155,17 @@ impl Entries<'_> {
         let set = set.flatten().map(|(name, _)| name.as_str());
         let all = known.chain(ours).chain(config.prefixed_names()).chain(set);
         let names: BTreeSet<&str> = all.filter(|name| wanted.has(name)).collect_btree();
-        let rows = names.into_iter().map(|name| self.broker_entry(name));
+        let replicas = self.in_force.default_replicas();
+        let rows = names
+            .into_iter()
+            .map(|name| self.broker_entry(name, replicas));
         rows.collect()
     }
 
-    fn broker_entry(&self, name: &str) -> DescribeConfigsResourceResult {
-        let synonyms = self.chain(name);
-        let value = self.broker.value(name);
+    fn broker_entry(&self, name: &str, replicas: usize) -> DescribeConfigsResourceResult {
+        let synonyms = self.chain(name, replicas);
+        let value = self.in_force.broker(name);
+        let value = value.as_ref().map(Value::as_effective);
         let setting = Setting::find(name);
         let entry = match (broker_config(name), setting) {
             (Some(row), _) => Entry {
@@ -193,7 +204,7 @@ impl Entries<'_> {
         &self,
         wanted: &Wanted<'_>,
     ) -> Vec<DescribeConfigsResourceResult> {
-        let image = self.broker.image;
+        let image = self.in_force.settings.image;
         let set = image.configs(&ConfigResource::ClusterDefault);
         let set = set.into_iter().flatten();
         let rows = set
@@ -246,14 +257,14 @@ impl Entries<'_> {
         row: &'static GroupConfig,
         origin: Origin,
     ) -> DescribeConfigsResourceResult {
-        let set = self.broker.image.config(resource, row.name);
+        let set = self.in_force.settings.image.config(resource, row.name);
         let set = set.map(|value| Effective { value, origin });
         let mut synonyms: Vec<_> = set.map(|found| (row.name, found)).into_iter().collect();
         let default = by_default(row.name, row.default);
         let mut value = set.unwrap_or(default.1);
         match row.broker_synonym() {
             Some(name) if origin == Origin::Group => {
-                synonyms.extend(self.chain(name));
+                synonyms.extend(self.chain(name, 1));
                 value = synonyms.first().map_or(value, |(_, found)| *found);
             }
             None if origin == Origin::Group && set.is_none() => synonyms.push(default),

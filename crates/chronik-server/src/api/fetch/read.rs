@@ -145,7 +145,7 @@ impl Plan {
                 bytes: limits
                     .bytes
                     .min(context.node.config.fetch_bytes_max)
-                    .min(context.node.budgets.replies.total() / 4),
+                    .min(context.node.budgets.fetch_bytes_max()),
                 ..limits
             },
         }

@@ -1,9 +1,11 @@
 //! What producers and consumers get while fewer replicas are in sync than `min.insync.replicas`.
 
 use chronik_protocol::Codec;
+use chronik_protocol::generated as m;
 use chronik_types::ErrorCode;
 
 use super::{Cluster, Told};
+use crate::configs::describe;
 use crate::wire;
 
 const TOPIC: &str = "strict";
@@ -37,4 +39,41 @@ async fn with_too_few_in_sync_acks_all_writes_nothing_and_acks_one_is_not_read_y
     assert_eq!(write(-1, b"all").await, ErrorCode::None);
     let read = wire::read_all(&connection, TOPIC).await;
     assert_eq!(read, [(0, b"one".to_vec()), (1, b"all".to_vec())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_default_min_isr_is_described_as_the_one_that_applies() {
+    const NAME: &str = "min.insync.replicas";
+    let cluster = Cluster::start_with("broker.heartbeat.interval.ms = 1000\n");
+    let connection = cluster.connect(1).await;
+    for (topic, replication_factor, expected) in [("three", 3, "2"), ("two", 2, "1")] {
+        let request = m::CreateTopicsRequest {
+            topics: vec![m::create_topics_request::CreatableTopic {
+                name: topic.into(),
+                num_partitions: 1,
+                replication_factor,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = connection.call(&request, 7).await.unwrap();
+        let mut created = response.topics[0].configs.iter().flatten();
+        let created = created.find(|config| config.name == NAME).unwrap();
+        let described = &describe(&connection, 2, topic).await[NAME];
+        let values = [
+            &created.value,
+            &described.value,
+            &described.synonyms[0].value,
+        ];
+        assert_eq!(values.map(Option::as_deref), [Some(expected); 3]);
+        assert_eq!((created.config_source, described.config_source), (5, 5));
+    }
+    let broker = describe(&connection, 4, "1").await;
+    let names = [
+        NAME,
+        "broker.heartbeat.interval.ms",
+        "broker.session.timeout.ms",
+    ];
+    let values = names.map(|name| broker[name].value.as_deref().unwrap());
+    assert_eq!(values, ["2", "500", "4500"]);
 }

@@ -1,0 +1,173 @@
+//! The values that are in force, with their sources, as DescribeConfigs and CreateTopics report them.
+//!
+//! They differ from the configured ones where a node derives or caps a value, or where the cluster's
+//! value replaces the node's. A dynamic value is reported as it was set, so that a tool which reads it
+//! back finds no difference.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use chronik_controller::effective_min_isr;
+use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE, TopicName};
+
+use crate::broker::{BrokerSettings, Effective, Origin};
+use crate::topic::effective;
+
+/// The name is the same for topics and brokers.
+pub const MIN_ISR: &str = "min.insync.replicas";
+
+/// What a node has derived from its settings and its machine at the start.
+#[derive(Clone, Debug, Default)]
+pub struct Adjustments {
+    /// The values that the node uses, by the names of their settings.
+    pub values: BTreeMap<&'static str, String>,
+    /// The size at which the node rolls a segment whatever the topic says.
+    pub segment_bytes_max: Option<u64>,
+}
+
+/// A value in force.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Value<'a> {
+    pub text: Cow<'a, str>,
+    pub origin: Origin,
+}
+
+impl<'a> From<Effective<'a>> for Value<'a> {
+    fn from(found: Effective<'a>) -> Self {
+        Self {
+            text: found.value.into(),
+            origin: found.origin,
+        }
+    }
+}
+
+impl Value<'_> {
+    /// The same without ownership of the text.
+    pub fn as_effective(&self) -> Effective<'_> {
+        Effective {
+            value: &self.text,
+            origin: self.origin,
+        }
+    }
+}
+
+/// See the module's documentation.
+#[derive(Clone, Copy)]
+pub struct InForce<'a> {
+    pub settings: BrokerSettings<'a>,
+    pub adjustments: &'a Adjustments,
+}
+
+impl<'a> InForce<'a> {
+    /// A setting of a topic with this replication factor; `None` for an unknown name.
+    pub fn topic_setting(
+        self,
+        topic: &TopicName,
+        replicas: usize,
+        name: &str,
+    ) -> Option<Value<'a>> {
+        let BrokerSettings { image, config } = self.settings;
+        let found = effective(image, config, topic, name)?;
+        let text = match (name, found.origin) {
+            (MIN_ISR, Origin::Default) => default_min_isr(replicas).into(),
+            ("segment.bytes", Origin::Default | Origin::StaticBroker) => self.capped(found.value),
+            _ => found.value.into(),
+        };
+        let origin = found.origin;
+        Some(Value { text, origin })
+    }
+
+    /// A setting of this broker; `None` if it has no value.
+    pub fn broker(self, name: &str) -> Option<Value<'a>> {
+        let settings = self.settings;
+        let found = settings
+            .used(name)
+            .next()
+            .or_else(|| settings.default(name));
+        let origin = found.map_or(Origin::Default, |found| found.origin);
+        let text = match (name, origin) {
+            ("chronik.durability", _) => {
+                let durability = settings.image.default_durability().as_str();
+                return Some(self.of_cluster(name, durability.into()));
+            }
+            (_, Origin::Broker | Origin::Cluster) => found?.value.into(),
+            ("offsets.topic.num.partitions", _) => return self.partitions(name, CONSUMER_OFFSETS),
+            ("transaction.state.log.num.partitions", _) => {
+                return self.partitions(name, TRANSACTION_STATE);
+            }
+            (MIN_ISR, _) => default_min_isr(self.default_replicas()).into(),
+            ("transaction.state.log.min.isr", Origin::Default) => self.transaction_min_isr()?,
+            ("log.cleaner.dedupe.buffer.size", _) => {
+                let bytes = settings.log_maintenance().cleaner_dedupe_bytes;
+                bytes.to_string().into()
+            }
+            (
+                "log.segment.bytes"
+                | "offsets.topic.segment.bytes"
+                | "transaction.state.log.segment.bytes",
+                _,
+            ) => self.capped(found?.value),
+            _ => match self.adjustments.values.get(name) {
+                Some(text) => text.as_str().into(),
+                None => found?.value.into(),
+            },
+        };
+        Some(Value { text, origin })
+    }
+
+    /// The replication factor of a topic that is created without one.
+    pub fn default_replicas(self) -> usize {
+        let found = self.settings.value("default.replication.factor");
+        found
+            .and_then(|found| found.value.parse().ok())
+            .unwrap_or(1)
+    }
+
+    /// The replication factor of a topic, which is that of its first partition.
+    pub fn replicas_of(self, topic: &str) -> Option<usize> {
+        let (_, first) = self.settings.image.topic(topic)?.partitions().next()?;
+        Some(first.replication_factor())
+    }
+
+    fn transaction_min_isr(self) -> Option<Cow<'a, str>> {
+        let replicas = self.replicas_of(TRANSACTION_STATE);
+        let replicas = replicas.unwrap_or_else(|| self.default_replicas());
+        let topic = TopicName::new(TRANSACTION_STATE).ok()?;
+        Some(self.topic_setting(&topic, replicas, MIN_ISR)?.text)
+    }
+
+    /// A setting that only applies when an internal topic is created.
+    fn partitions(self, name: &str, topic: &str) -> Option<Value<'a>> {
+        match self.settings.image.topic(topic) {
+            Some(topic) => Some(self.of_cluster(name, topic.partition_count().to_string().into())),
+            None => self.settings.value(name).map(Value::from),
+        }
+    }
+
+    /// A value that the cluster took once from the settings of some node, and has kept.
+    fn of_cluster(self, name: &str, text: Cow<'a, str>) -> Value<'a> {
+        let is_default = self.settings.config.given(name) != Some(&*text)
+            && (self.settings.default(name)).is_some_and(|default| default.value == text);
+        let origin = match is_default {
+            true => Origin::Default,
+            false => Origin::StaticBroker,
+        };
+        Value { text, origin }
+    }
+
+    fn capped(self, segment_bytes: &'a str) -> Cow<'a, str> {
+        let sizes = (segment_bytes.parse::<u64>().ok()).zip(self.adjustments.segment_bytes_max);
+        match sizes {
+            Some((bytes, max)) if bytes > max => max.to_string().into(),
+            _ => segment_bytes.into(),
+        }
+    }
+}
+
+/// `min.insync.replicas` of a topic with this replication factor, where nothing sets it.
+pub fn default_min_isr(replicas: usize) -> &'static str {
+    match effective_min_isr(None, replicas) {
+        1 => "1",
+        _ => "2",
+    }
+}
