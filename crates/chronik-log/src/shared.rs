@@ -337,10 +337,10 @@ impl Shared {
         before + bytes >= self.options.checkpoint_bytes
     }
 
-    /// Whether `bytes` can be taken in `dir` without going far into the reserve. A filesystem that does not
+    /// Whether `bytes` can be taken in `dir` and still leave `left` bytes free. A filesystem that does not
     /// report its size is tried.
-    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64) -> bool {
-        let needed = bytes.saturating_add(self.options.cleaner_free_bytes_min);
+    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64, left: u64) -> bool {
+        let needed = bytes.saturating_add(left);
         let space = self.env.disk.space(dir);
         !space.is_ok_and(|space| space.total > 0 && space.available < needed)
     }

@@ -174,13 +174,14 @@ impl Files {
 
     /// Prepares the files that are missing, as far as the disk has space for them.
     pub(crate) async fn prepare_ahead(&self, shared: &Shared) -> Result<(), FileError> {
+        let left = shared.options.journal_free_bytes_min;
         loop {
             self.remove_surplus(shared)?;
             let missing = self.inner.lock().missing(&shared.options);
             let bytes = match missing {
                 Some(Missing::Small(bytes)) => bytes,
                 Some(Missing::FullSize(bytes))
-                    if shared.has_space_for(&shared.layout.journal(), bytes) =>
+                    if shared.has_space_for(&shared.layout.journal(), bytes, left) =>
                 {
                     bytes
                 }
