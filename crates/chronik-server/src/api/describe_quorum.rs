@@ -197,6 +197,7 @@ fn image_of(node: &Broker) -> NodeImage {
         leader_contact_ms: age.contact_ago.map_or(-1, millis),
         time_ms: node.env.clock.wall().as_millis(),
         stalls: stalls.collect(),
+        ..NodeImage::default()
     }
 }
 
