@@ -46,6 +46,7 @@ fn healthy() -> Overview {
         replica: Some(replica(id)),
         image: Some(Ok(NodeImage {
             stalls: Vec::new(),
+            budgets: Vec::new(),
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,
