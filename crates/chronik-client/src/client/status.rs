@@ -82,6 +82,8 @@ pub struct NodeImage {
     pub stalls: Vec<(String, Duration)>,
     /// Its budgets; empty for a node that does not report them.
     pub budgets: Vec<NodeBudget>,
+    /// The stage of its start or stop that `/readyz` names; `None` once it is ready.
+    pub pending_stage: Option<String>,
 }
 
 /// Something that a node has a limited amount of.
@@ -234,6 +236,8 @@ impl Client {
                     .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
                     .collect(),
                 budgets: image.budgets.iter().map(budget).collect(),
+                pending_stage: Some(image.pending_stage.to_string())
+                    .filter(|stage| !stage.is_empty()),
             }))
         })
     }

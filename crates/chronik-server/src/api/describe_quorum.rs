@@ -23,6 +23,7 @@ use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::broker::budget_usage::BudgetUsage;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
+use crate::telemetry::health::Stage;
 use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.
@@ -204,6 +205,10 @@ fn image_of(node: &Broker) -> NodeImage {
         leader_contact_ms: age.contact_ago.map_or(-1, millis),
         time_ms: node.env.clock.wall().as_millis(),
         stalls: stalls.collect(),
+        pending_stage: match node.health.stage() {
+            Stage::Ready => "".into(),
+            stage => stage.to_string().into(),
+        },
         ..NodeImage::default()
     }
 }
