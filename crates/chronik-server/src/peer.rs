@@ -122,6 +122,8 @@ pub(crate) enum PeerApiKey {
     CheckPartitions,
     /// Transaction markers for partitions that the node leads.
     WriteMarkers,
+    /// The time of a voter's wall clock.
+    WallClock,
     /// A request that a node's console makes for its user.
     Console,
 }
@@ -145,11 +147,12 @@ impl PeerApiKey {
             Self::RangeFetch => 10_130,
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
+            Self::WallClock => 10_177,
             Self::Console => 10_190,
         }
     }
 
-    const OWN: [Self; 14] = [
+    const OWN: [Self; 15] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -163,6 +166,7 @@ impl PeerApiKey {
         Self::RangeFetch,
         Self::CheckPartitions,
         Self::WriteMarkers,
+        Self::WallClock,
         Self::Console,
     ];
 

@@ -362,7 +362,13 @@ impl PartitionLog {
             // It may be synced, and would be no more if it were written again.
             return Ok((path, file, 0));
         }
-        let oldest = self.shared.env.clock.wall().as_millis();
+        let oldest = self
+            .shared
+            .env
+            .clock
+            .trusted_wall()
+            .unwrap_or_default()
+            .as_millis();
         let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
         state
             .producers

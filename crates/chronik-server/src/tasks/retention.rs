@@ -44,7 +44,8 @@ pub(crate) async fn run(node: &Broker) {
 
 /// Whether more is to go after a checkpoint.
 async fn apply(node: &Broker, partition: &Partition) -> bool {
-    let now = node.env.clock.wall();
+    // Without a trusted clock no record is too old; retention by size still applies.
+    let now = node.env.clock.trusted_wall().unwrap_or_default();
     let upto = match partition.positions(None) {
         Ok(positions) => positions.high_watermark,
         // What is too old or too much its leader knows; here only files below the start go.
