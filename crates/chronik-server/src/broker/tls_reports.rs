@@ -22,11 +22,15 @@ use chronik_tls::rustls::pki_types::CertificateDer;
 use chronik_types::{ChronikVersion, NodeId};
 
 use super::Broker;
+use super::message_format::MessageFormat;
 use super::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 use crate::security::tls::{TlsStatus, unix_seconds};
 
-const VERSION: u8 = 0;
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a TLS report",
+    version: 0,
+};
 /// A node that takes longer counts as down.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
@@ -58,17 +62,15 @@ impl Broker {
         let own = self.security.tls.status(&self.env.clock);
         let (own, others) = tokio::join!(own, self.ask_about_tls(None));
         statuses.insert(self.config.node_id, own);
-        statuses.extend(
-            others
-                .into_iter()
-                .filter_map(|(node, response)| Some((node, decode(&response?, read_status).ok()?))),
-        );
+        statuses.extend(others.into_iter().filter_map(|(node, response)| {
+            Some((node, FORMAT.decode(&response?, read_status).ok()?))
+        }));
         statuses
     }
 
     /// The verdict of each other broker; `None` of one that did not respond or has no internal TLS.
     pub(crate) async fn verdicts(&self, candidate: &Candidate) -> Vec<(NodeId, Option<Verdict>)> {
-        let read = |response: Bytes| decode(&response, |r| r.option(read_verdict)).ok()?;
+        let read = |response: Bytes| FORMAT.decode(&response, |r| r.option(read_verdict)).ok()?;
         let responses = self.ask_about_tls(Some(candidate)).await.into_iter();
         let verdicts = responses.map(|(node, response)| (node, response.and_then(read)));
         verdicts.collect()
@@ -76,10 +78,10 @@ impl Broker {
 
     /// Responds to another node.
     pub(crate) async fn serve_tls_report(&self, body: &[u8]) -> Result<Bytes, String> {
-        let candidate = decode(body, |r| r.option(read_candidate));
+        let candidate = FORMAT.decode(body, |r| r.option(read_candidate));
         let Some(candidate) = candidate.map_err(|error| error.to_string())? else {
             let status = self.security.tls.status(&self.env.clock).await;
-            return Ok(encode(|w| write_status(w, &status)));
+            return Ok(FORMAT.encode(|w| write_status(w, &status)));
         };
         let context = self.security.tls.context(INTERNAL_LISTENER);
         let now = unix_seconds(&self.env.clock);
@@ -92,13 +94,13 @@ impl Broker {
             })
         });
         let verdict = verdict.await;
-        Ok(encode(|w| w.option(verdict.as_ref(), write_verdict)))
+        Ok(FORMAT.encode(|w| w.option(verdict.as_ref(), write_verdict)))
     }
 
     async fn ask_about_tls(&self, candidate: Option<&Candidate>) -> Vec<(NodeId, Option<Bytes>)> {
         let (image, body) = (
             self.image(),
-            encode(|w| w.option(candidate, write_candidate)),
+            FORMAT.encode(|w| w.option(candidate, write_candidate)),
         );
         let call = |node| {
             let (channel, key) = (Channel::Control, PeerApiKey::TlsReport);
@@ -130,31 +132,6 @@ impl Broker {
         }
         responses
     }
-}
-
-fn encode(write: impl FnOnce(&mut Writer)) -> Bytes {
-    let mut w = Writer::default();
-    w.u8(VERSION);
-    write(&mut w);
-    w.bytes.into()
-}
-
-fn decode<'a, T>(
-    bytes: &'a [u8],
-    read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
-) -> Result<T, DecodeError> {
-    let mut r = Reader::new(bytes);
-    let version = r.u8()?;
-    if version != VERSION {
-        return Err(DecodeError::UnsupportedVersion {
-            what: "a TLS report",
-            version,
-            newest: VERSION,
-        });
-    }
-    let value = read(&mut r)?;
-    r.end()?;
-    Ok(value)
 }
 
 fn write_status(w: &mut Writer, status: &TlsStatus) {
@@ -217,16 +194,22 @@ mod tests {
             host: "h".to_owned(),
             chain: chain.clone(),
         });
-        let written = encode(|w| w.option(candidate.as_ref(), write_candidate));
+        let written = FORMAT.encode(|w| w.option(candidate.as_ref(), write_candidate));
         assert_eq!(written, stored[..]);
-        assert_eq!(decode(stored, |r| r.option(read_candidate)), Ok(candidate));
+        assert_eq!(
+            FORMAT.decode(stored, |r| r.option(read_candidate)),
+            Ok(candidate)
+        );
 
         let stored = b"\0\x01\0\0\0\x01\0\0\0\x03der\x01\0\0\0\x02no";
         let objection = Some("no".to_owned());
         let verdict = Some(Verdict { chain, objection });
-        let written = encode(|w| w.option(verdict.as_ref(), write_verdict));
+        let written = FORMAT.encode(|w| w.option(verdict.as_ref(), write_verdict));
         assert_eq!(written, stored[..]);
-        assert_eq!(decode(stored, |r| r.option(read_verdict)), Ok(verdict));
+        assert_eq!(
+            FORMAT.decode(stored, |r| r.option(read_verdict)),
+            Ok(verdict)
+        );
 
         let stored = b"\0\0\0\0\x01\0\0\0\x01f\x01\0";
         let status = TlsStatus {
@@ -234,7 +217,7 @@ mod tests {
             is_checked: true,
             has_expired: false,
         };
-        assert_eq!(encode(|w| write_status(w, &status)), stored[..]);
-        assert_eq!(decode(stored, read_status), Ok(status));
+        assert_eq!(FORMAT.encode(|w| write_status(w, &status)), stored[..]);
+        assert_eq!(FORMAT.decode(stored, read_status), Ok(status));
     }
 }

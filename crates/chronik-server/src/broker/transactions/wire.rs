@@ -9,13 +9,18 @@
 //! ```
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_controller::codec::DecodeError;
 use chronik_types::{
     ErrorCode, PartitionId, ProducerEpoch, ProducerId, TopicName, TopicPartition,
     TransactionMarker, TransactionResult, TransactionVersion,
 };
 
-const VERSION: u8 = 0;
+use crate::broker::message_format::MessageFormat;
+
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a transaction message",
+    version: 0,
+};
 
 type Markers = Vec<(TransactionMarker, Vec<TopicPartition>)>;
 
@@ -32,7 +37,7 @@ pub(super) struct CheckPartitions {
 
 impl CheckPartitions {
     pub(super) fn encode(&self) -> Bytes {
-        encode(|w| {
+        FORMAT.encode(|w| {
             w.str(&self.transactional_id);
             w.i64(self.producer_id.get());
             w.i16(self.producer_epoch.get());
@@ -42,7 +47,7 @@ impl CheckPartitions {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode(bytes, |r| {
+        FORMAT.decode(bytes, |r| {
             Ok(Self {
                 transactional_id: r.str()?,
                 producer_id: ProducerId::new(r.i64()?),
@@ -55,7 +60,7 @@ impl CheckPartitions {
 }
 
 pub(super) fn encode_markers(markers: &[(TransactionMarker, Vec<TopicPartition>)]) -> Bytes {
-    encode(|w| {
+    FORMAT.encode(|w| {
         w.list(markers.iter(), |w, (marker, partitions)| {
             w.i64(marker.producer_id.get());
             w.i16(marker.producer_epoch.get());
@@ -68,7 +73,7 @@ pub(super) fn encode_markers(markers: &[(TransactionMarker, Vec<TopicPartition>)
 }
 
 pub(super) fn decode_markers(bytes: &[u8]) -> Result<Markers, DecodeError> {
-    decode(bytes, |r| {
+    FORMAT.decode(bytes, |r| {
         r.list(|r| {
             let marker = TransactionMarker {
                 producer_id: ProducerId::new(r.i64()?),
@@ -86,37 +91,12 @@ pub(super) fn decode_markers(bytes: &[u8]) -> Result<Markers, DecodeError> {
 }
 
 pub(super) fn encode_codes(codes: &[ErrorCode]) -> Bytes {
-    encode(|w| w.list(codes.iter(), |w, code| w.i16(code.code())))
+    FORMAT.encode(|w| w.list(codes.iter(), |w, code| w.i16(code.code())))
 }
 
 pub(super) fn decode_codes(bytes: &[u8]) -> Result<Vec<ErrorCode>, DecodeError> {
     let known = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-    decode(bytes, |r| r.list(|r| r.i16().map(known)))
-}
-
-fn encode(write: impl FnOnce(&mut Writer)) -> Bytes {
-    let mut w = Writer::default();
-    w.u8(VERSION);
-    write(&mut w);
-    w.bytes.into()
-}
-
-fn decode<T>(
-    bytes: &[u8],
-    read: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
-) -> Result<T, DecodeError> {
-    let mut r = Reader::new(bytes);
-    let version = r.u8()?;
-    if version != VERSION {
-        return Err(DecodeError::UnsupportedVersion {
-            what: "a transaction message",
-            version,
-            newest: VERSION,
-        });
-    }
-    let message = read(&mut r)?;
-    r.end()?;
-    Ok(message)
+    FORMAT.decode(bytes, |r| r.list(|r| r.i16().map(known)))
 }
 
 fn write_partitions(w: &mut Writer, partitions: &[TopicPartition]) {

@@ -1,0 +1,39 @@
+//! Peer messages that begin with a version byte, and have one version so far.
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+
+/// The version of a family of messages, and its name in errors.
+pub(super) struct MessageFormat {
+    pub(super) what: &'static str,
+    pub(super) version: u8,
+}
+
+impl MessageFormat {
+    pub(super) fn encode(&self, write: impl FnOnce(&mut Writer)) -> Bytes {
+        let mut w = Writer::default();
+        w.u8(self.version);
+        write(&mut w);
+        w.bytes.into()
+    }
+
+    /// Refuses another version, and bytes after the message.
+    pub(super) fn decode<'a, T>(
+        &self,
+        bytes: &'a [u8],
+        read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
+    ) -> Result<T, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let version = r.u8()?;
+        if version != self.version {
+            return Err(DecodeError::UnsupportedVersion {
+                what: self.what,
+                version,
+                newest: self.version,
+            });
+        }
+        let message = read(&mut r)?;
+        r.end()?;
+        Ok(message)
+    }
+}
