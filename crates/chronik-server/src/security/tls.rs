@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_io::sync::Mutex;
 use chronik_io::{Clock, task};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
-use chronik_tls::{Certificate, Role, StoreKind, TlsContext, TlsSettings};
+use chronik_tls::{Certificate, Credentials, Role, StoreKind, TlsContext, TlsSettings};
 use chronik_types::Principal;
 use prometheus_client::metrics::MetricType;
 use tokio::sync::{Notify, watch};
@@ -75,6 +75,22 @@ pub fn check_tls(config: &NodeConfig) -> Result<(), String> {
 /// The wall clock in seconds since 1970, the unit of a certificate's validity.
 pub(crate) fn unix_seconds(clock: &Clock) -> u64 {
     u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0)
+}
+
+/// The name of each store that has certificates, with the one that expires first.
+pub(crate) fn first_to_expire(
+    credentials: &Credentials,
+) -> impl Iterator<Item = (&'static str, Certificate<'_>)> {
+    let stores = [
+        ("keystore", credentials.chain()),
+        ("truststore", credentials.trusted()),
+    ];
+    stores.into_iter().filter_map(|(store, certificates)| {
+        let parsed = certificates
+            .iter()
+            .filter_map(|der| Certificate::parse(der));
+        Some((store, parsed.min_by_key(Certificate::not_after)?))
+    })
 }
 
 impl NodeTls {
@@ -189,16 +205,11 @@ impl NodeTls {
         );
         for listener in &self.listeners {
             let credentials = listener.context.credentials();
-            for (store, certificates) in [
-                ("keystore", credentials.chain()),
-                ("truststore", credentials.trusted()),
-            ] {
-                let parsed = certificates
-                    .iter()
-                    .filter_map(|der| Certificate::parse(der));
-                if let Some(earliest) = parsed.map(|one| one.not_after()).min() {
-                    expiry.add(&[("listener", &listener.name), ("store", store)], earliest);
-                }
+            for (store, first) in first_to_expire(&credentials) {
+                expiry.add(
+                    &[("listener", &listener.name), ("store", store)],
+                    first.not_after(),
+                );
             }
         }
         let help = "1 while a listener's changed key store or trust store is rejected, else 0.";

@@ -14,10 +14,10 @@ use chronik_protocol::generated::describe_security_response::{
     DescribedFinding,
 };
 use chronik_settings::EntryPoint;
-use chronik_tls::Certificate;
 
 use super::super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
+use crate::security::tls::first_to_expire;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -75,20 +75,14 @@ fn certificates(node: &Broker) -> Vec<DescribedCertificate> {
         let Some(context) = node.security.tls.context(listener) else {
             continue;
         };
-        let stores = context.credentials();
-        for (store, entries) in [
-            ("keystore", stores.chain()),
-            ("truststore", stores.trusted()),
-        ] {
-            let parsed = entries.iter().filter_map(|der| Certificate::parse(der));
-            let first = parsed.min_by_key(Certificate::not_after);
-            described.extend(first.map(|first| DescribedCertificate {
+        for (store, first) in first_to_expire(&context.credentials()) {
+            described.push(DescribedCertificate {
                 listener: listener.into(),
                 store: store.into(),
                 subject: first.subject().into(),
-                expiry_ms:
-                    i64::try_from(first.not_after().saturating_mul(1000)).unwrap_or(i64::MAX),
-            }));
+                expiry_ms: i64::try_from(first.not_after().saturating_mul(1000))
+                    .unwrap_or(i64::MAX),
+            });
         }
     }
     described
