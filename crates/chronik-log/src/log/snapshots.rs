@@ -169,22 +169,10 @@ impl PartitionLog {
 
     /// Removes snapshots taken above `from` (or at it, if it is 0) and below `below`.
     pub(super) fn remove_snapshots(&self, from: Offset, below: Offset) -> Result<(), FileError> {
-        let disk = &*self.shared.env.disk;
-        let entries = match disk.list(&self.dir) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(FileError::new("list", &self.dir, e)),
-        };
-        for entry in entries {
-            let taken_at = entry
-                .name
-                .strip_suffix(".snapshot")
-                .and_then(|n| n.parse().ok());
-            let Some(taken_at) = taken_at.map(Offset::new) else {
-                continue;
-            };
+        let [snapshots] = self.list_offsets([".snapshot"])?;
+        for taken_at in snapshots {
             if taken_at < below && (taken_at > from || from == Offset::ZERO) {
-                self.remove_if_there(&entry.name)?;
+                self.remove_if_there(&producers::file_name(taken_at))?;
             }
         }
         Ok(())
