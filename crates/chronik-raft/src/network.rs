@@ -3,9 +3,9 @@
 //! Pre-vote, leadership transfer and pipelined appends are implemented; openraft's defaults would
 //! grant every pre-vote. Appends with entries get their own long timeout: openraft's is the
 //! heartbeat interval, and one slow sync over there would make us send megabytes again.
-//! A member that answers with less than it has acknowledged runs on an old copy of its disk: it
-//! counts as unreachable, and is told so. Only what it acknowledged before the request counts,
-//! because responses on different connections overtake each other.
+//! A member whose response lacks entries that it has acknowledged runs on a stale copy of its data
+//! directory. This node treats it as unreachable, and sends it a `Forgotten` request. Responses on
+//! different connections can be reordered, so only acknowledgements from before the request count.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -428,6 +428,18 @@ mod tests {
     use crate::transport::TransportFuture;
     use crate::wire;
 
+    /// Member 1's connection to member 2.
+    fn member_2(transport: Arc<dyn Transport>, class: RpcClass) -> Peer {
+        let network = Network {
+            me: Member::from(1),
+            cluster_id: Arc::default(),
+            timing: RaftTiming::default(),
+            transport,
+            acknowledged: Arc::default(),
+        };
+        network.peer(Member::from(2), &Address::default(), class)
+    }
+
     /// Notes what is sent, and answers nothing of use.
     #[derive(Debug, Default)]
     struct Ear(Mutex<Vec<RpcKind>>);
@@ -451,14 +463,7 @@ mod tests {
     async fn an_append_with_the_commit_of_a_later_term_is_not_sent() {
         for (commit_term, is_sent) in [(1, true), (2, true), (3, false)] {
             let ear = Arc::<Ear>::default();
-            let network = Network {
-                me: Member::from(1),
-                cluster_id: Arc::default(),
-                timing: RaftTiming::default(),
-                transport: Arc::<Ear>::clone(&ear),
-                acknowledged: Arc::default(),
-            };
-            let peer = network.peer(Member::from(2), &Address::default(), RpcClass::Append);
+            let peer = member_2(Arc::<Ear>::clone(&ear), RpcClass::Append);
             let request = AppendRequest {
                 vote: Vote::new_committed(2, Member::from(1)),
                 prev_log_id: Some(wire::log_id(1, 8)),
@@ -474,14 +479,7 @@ mod tests {
     #[tokio::test]
     async fn a_member_that_lacks_what_it_had_is_unreachable_and_told_so() {
         let ear = Arc::<Ear>::default();
-        let network = Network {
-            me: Member::from(1),
-            cluster_id: Arc::default(),
-            timing: RaftTiming::default(),
-            transport: Arc::<Ear>::clone(&ear),
-            acknowledged: Arc::default(),
-        };
-        let peer = network.peer(Member::from(2), &Address::default(), RpcClass::Append);
+        let peer = member_2(Arc::<Ear>::clone(&ear), RpcClass::Append);
         let entry = |index| Some(wire::log_id(1, index));
         let (leader, later) = (Vote::new(1, Member::from(1)), Vote::new(2, Member::from(1)));
         peer.acknowledge(leader, entry(6), entry(5));
@@ -541,14 +539,7 @@ mod tests {
     #[tokio::test]
     async fn a_response_that_an_acknowledgement_has_overtaken_is_no_loss_of_entries() {
         let slow = Arc::<Slow>::default();
-        let network = Network {
-            me: Member::from(1),
-            cluster_id: Arc::default(),
-            timing: RaftTiming::default(),
-            transport: Arc::<Slow>::clone(&slow),
-            acknowledged: Arc::default(),
-        };
-        let peer = network.peer(Member::from(2), &Address::default(), RpcClass::Heartbeat);
+        let peer = member_2(Arc::<Slow>::clone(&slow), RpcClass::Heartbeat);
         let (vote, entry) = (
             Vote::new_committed(1, Member::from(1)),
             Some(wire::log_id(1, 3)),
