@@ -51,7 +51,7 @@ impl Value<'_> {
     }
 }
 
-/// See the module's documentation.
+/// Looks up the value and the source of a setting as this node applies it.
 #[derive(Clone, Copy)]
 pub struct InForce<'a> {
     pub settings: BrokerSettings<'a>,

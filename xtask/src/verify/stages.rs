@@ -52,8 +52,8 @@ const CLIPPY: Stage = Stage {
 
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
 /// two seconds, which a sync behind a linker's writes can exceed. The simulation and clippy write
-/// little, and take at low priority the CPU time that those tests leave. Then the client suites run.
-/// Timed runs come last, on a quiet machine.
+/// little, and take at low priority the CPU time that those tests leave. Then the client suites run,
+/// and the chaos run starts beside the longer of them. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",

@@ -257,7 +257,7 @@ impl Client {
             }
             for topic in self.ends_at(addr, partitions).await?.topics {
                 let failed = topic.partitions.iter().filter(|partition| {
-                    // Whoever only follows says so with another code.
+                    // A healthy follower responds with a different error code.
                     partition.error_code == ErrorCode::KafkaStorageError.code()
                 });
                 let failed: Vec<_> = failed
