@@ -15,11 +15,13 @@ pub enum ChronikVersion {
     Transactions = 4,
     /// The peer message with which nodes check each other's TLS certificates.
     TlsReports = 5,
+    /// What nodes exchange to clean up safely, and to recover from the loss of nodes.
+    Maintenance = 6,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::TlsReports;
+    pub const NEWEST: Self = Self::Maintenance;
 }
