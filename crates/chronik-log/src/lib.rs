@@ -29,9 +29,9 @@ pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
-    AppendAsLeader, Appended, Compaction, CompactionProgress, CompactionRun, Damage, FileRegion,
-    Finding, LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, Retained,
-    SegmentInfo, SegmentScrub, StableView,
+    AppendAsLeader, Appended, CleanupOffsets, Compaction, CompactionProgress, CompactionRun,
+    Damage, FileRegion, Finding, LogOffsets, LogRead, Loss, NextDeletion, PartitionKey,
+    PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
 };
 pub use manager::{
     DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,

@@ -13,6 +13,7 @@
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
+//! - `old_log`: what a replica keeps while it is rebuilt.
 //! - `expiry`: producers that have stopped writing.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
@@ -23,6 +24,7 @@ mod compact;
 mod damage;
 mod expiry;
 mod index_builder;
+mod old_log;
 mod read;
 mod recover;
 mod retention;
@@ -50,8 +52,9 @@ pub use append::{AppendAsLeader, Appended};
 pub(crate) use checkpoint::{Scope, sync};
 use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
-pub use compact::{Compaction, CompactionProgress, CompactionRun};
+pub use compact::{CleanupOffsets, Compaction, CompactionProgress, CompactionRun, ReplicaStanding};
 pub use damage::Finding;
+pub(crate) use old_log::find_old_logs;
 use read::Mark;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;

@@ -258,6 +258,8 @@ impl LogManager {
     pub async fn delete(&self, topic_id: TopicId, partition: PartitionId) -> Result<(), LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         log.end_use()?;
+        // An old log that is left over becomes a stray directory at the next start.
+        let _ = log.finish_rebuild().await;
         self.forget(&log).await
     }
 
@@ -272,6 +274,7 @@ impl LogManager {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         // What only the journal has would be missing there.
         self.checkpoint().await?;
+        log.keep_old_log_as_stray().await?;
         let renamed = log.leave_directory().await?;
         // First, since the next start removes what the journal calls deleted and is still in its place.
         let root = &self.shared.layout.root;

@@ -222,7 +222,8 @@ impl Producers {
                 timestamp: header.max_timestamp,
             });
         }
-        if header.is_transactional() && known.txn_first_offset.is_none() {
+        // Another replica may have removed the marker of a batch that compaction has emptied.
+        if header.is_transactional() && header.count > 0 && known.txn_first_offset.is_none() {
             known.txn_first_offset = Some(header.base_offset);
             self.unstable.begin(batch.id, header.base_offset);
         }

@@ -189,6 +189,24 @@ impl Follower {
         self.activity == Activity::Ahead
     }
 
+    /// Whether the log had everything committed at the leader's last response.
+    pub fn is_caught_up(&self) -> bool {
+        self.leader_high_watermark > Offset::ZERO
+            && self.high_watermark >= self.leader_high_watermark
+    }
+
+    /// The caller changes the log for a [`crate::CleanupStep`]; [`Self::on_changed`] follows.
+    pub const fn begin_change(&mut self) {
+        self.activity = Activity::Changing;
+    }
+
+    /// The log is about to be rebuilt from `log_start`.
+    pub fn forget_committed(&mut self, log_start: Offset) {
+        self.high_watermark = self.high_watermark.min(log_start);
+        // If the log stays as it is, it must be compared again before anything counts as committed.
+        self.leader_high_watermark = Offset::ZERO;
+    }
+
     /// What to fetch next; `None` while the log is being changed, during a pause, and when only
     /// newer metadata helps. Ask after every effect, after a pause, and when something has become
     /// durable: the leader commits by that, so a fetch that is parked there is no reason to wait.

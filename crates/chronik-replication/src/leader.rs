@@ -17,6 +17,7 @@
 //! at a time (`leader/isr.rs`). Absent: the log, the network, the clock.
 
 mod isr;
+mod removal;
 mod replica;
 
 use std::time::Duration;
@@ -27,9 +28,11 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 use crate::acks::{Acks, AppendRefused, MinIsr};
+use crate::cleanup::CleanupReport;
 use crate::registration::{Brokers, Registration};
 pub use isr::IsrProposal;
 use isr::Pending;
+pub use removal::{Absences, RemovalReview};
 use replica::Replica;
 
 /// A request that names another leader epoch than ours.
@@ -75,6 +78,8 @@ pub struct FollowerFetch {
     pub durable_offset: Option<Offset>,
     /// Where its log starts.
     pub log_start: Offset,
+    /// How far it has compacted.
+    pub cleanup: CleanupReport,
 }
 
 /// How far a follower has come, as its leader knows.
@@ -129,6 +134,8 @@ pub struct Leader {
     /// Exclusive. Never decreases.
     high_watermark: Offset,
     log: LeaderLog,
+    /// See [`Self::set_removal_offset`].
+    removal: Offset,
     /// All replicas but this node.
     followers: Vec<Replica>,
 }
@@ -163,6 +170,7 @@ impl Leader {
             quiet_until: None,
             high_watermark: known.min(log.durable_end),
             log,
+            removal: Offset::ZERO,
             followers: Vec::new(),
         };
         leader.set_replicas(now, &registration.replicas);

@@ -23,6 +23,7 @@
 //! | a follower fetches | `check_epoch`, compare epochs, `on_fetch`, read | |
 //! | the controller answers a proposal | `on_answer` | |
 //! | time passes | `check` at `next_check` | `next_fetch` after a pause |
+//! | the cleaner's interval ends | `review_removal` | |
 //! | a broker is registered, fenced, unfenced | `check` | |
 //!
 //! Keeps I2 (the high watermark never goes back within an epoch, and nothing below it is
@@ -31,17 +32,19 @@
 
 mod acks;
 mod backlog_sync;
+mod cleanup;
 mod follower;
 mod leader;
 mod registration;
 
 pub use acks::{Acks, AppendRefused, MinIsr};
 pub use backlog_sync::{BacklogSync, Replicated};
+pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
 pub use follower::{
     Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };
 pub use leader::{
-    EpochRefused, FetchRefused, FollowerFetch, FollowerProgress, IsrProposal, Leader,
-    LeaderEffects, LeaderLog, LeaderSettings,
+    Absences, EpochRefused, FetchRefused, FollowerFetch, FollowerProgress, IsrProposal, Leader,
+    LeaderEffects, LeaderLog, LeaderSettings, RemovalReview,
 };
 pub use registration::{Brokers, Registration};

@@ -3,6 +3,7 @@
 //! Absent: request handling (`api`).
 
 pub(crate) mod alter_partition;
+pub(crate) mod cleanup;
 pub(crate) mod credentials;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness_probe;

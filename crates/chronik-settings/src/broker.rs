@@ -175,6 +175,14 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
+    /// `chronik.replica.absence.max.ms`. A value that an older release stored without checking it is skipped.
+    pub fn replica_absence_max(self) -> Duration {
+        let name = "chronik.replica.absence.max.ms";
+        let mut values = self.given(name).chain(self.default(name));
+        let millis = values.find_map(|found| found.value.trim().parse().ok());
+        Duration::from_millis(millis.unwrap_or(u64::MAX))
+    }
+
     /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
     /// the nearest value that does is taken.
     pub fn log_maintenance(self) -> MaintenanceOptions {

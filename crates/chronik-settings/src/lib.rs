@@ -643,6 +643,12 @@ const GENERAL: &[Setting] = &[
         "Time without catching up after which a follower is removed from the ISR, in milliseconds.",
     ),
     plain(
+        "chronik.replica.absence.max.ms",
+        "604800000",
+        Kind::Int(1, i64::MAX),
+        "Time for which compaction keeps tombstones and transaction markers for a replica that is down or makes no progress, in milliseconds. A replica that returns later is rebuilt from its leader.",
+    ),
+    plain(
         "chronik.moves.bytes.per.second",
         "52428800",
         Kind::Int(0, i64::MAX),

@@ -46,6 +46,12 @@ pub enum BrokenVariant {
     CommitBeforeReplication,
     /// Compaction drops the last record of a key too.
     CompactionDropsLastValue,
+    /// Compaction removes tombstones by time alone.
+    TombstonesRemovedEarly,
+    /// Compaction removes transaction markers by time alone.
+    MarkersRemovedEarly,
+    /// A replica that was absent for too long continues its old log.
+    StaleReplicaNotRebuilt,
     /// The leader appends a verified batch although a marker has removed its verification guard.
     NoVerificationGuard,
     /// The leader appends a transactional batch without asking the coordinator.

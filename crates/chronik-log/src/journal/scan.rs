@@ -310,7 +310,7 @@ impl Scanned {
 }
 
 impl Traced {
-    fn new(name: TopicName, class: Durability) -> Self {
+    pub(crate) fn new(name: TopicName, class: Durability) -> Self {
         Self {
             name,
             class,

@@ -5,7 +5,7 @@
 //! segments from its start up to where the map reaches, group by group (`rewrite`, `filter`), each
 //! group taking its place at once and crash-safely (`swap`). The journal need not know: it holds
 //! nothing below the recovery point. `cleaner-offset` in the partition's directory says where the
-//! clean part ends; lost, cleaning starts over.
+//! clean part ends; lost, cleaning starts over. `removal` says which tombstones and markers may go.
 //!
 //! Keeps I11. The offset is never ahead of what was cleaned: a truncation below takes it back.
 //! Absent: when to run, which is the cleaner's (`manager/cleaner`).
@@ -15,6 +15,7 @@ mod filter;
 mod offset_map;
 mod pace;
 mod range;
+mod removal;
 mod rewrite;
 mod source;
 mod splice;
@@ -34,6 +35,8 @@ use filter::{Counted, Filter};
 use offset_map::OffsetMap;
 pub(crate) use pace::Pace;
 use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
+pub use removal::{CleanupOffsets, ReplicaStanding};
+use removal::{Expiry, Removable, Removal};
 use rewrite::Rewrite;
 pub(crate) use source::CleanError;
 use source::{Source, Walk};
@@ -125,6 +128,9 @@ pub(super) struct Cleaning {
     pub(super) running: Option<CompactionProgress>,
     pub(super) last_run: Option<CompactionRun>,
     pub(super) uncleanable: Option<String>,
+    pub(super) removal: Removal,
+    /// Whether the log is being rebuilt (`old_log`).
+    pub(super) has_old_log: bool,
 }
 
 /// A pass as planned under the lock.
@@ -139,6 +145,7 @@ struct Plan {
     last_batches: LastBatches,
     epoch_starts: BTreeSet<Offset>,
     delete_retention_ms: i64,
+    removable: Removable,
     index_interval: u64,
     generation: u64,
 }
@@ -167,7 +174,7 @@ impl PartitionLog {
     }
 
     /// Whether it should be compacted; `stable` is the high watermark (exclusive).
-    pub(crate) fn cleanability(&self, stable: Offset) -> Cleanability {
+    pub(crate) fn cleanability(&self, stable: Offset, standing: ReplicaStanding) -> Cleanability {
         let state = self.lock();
         let gone = matches!(state.gate, Gate::Deleted | Gate::Offline);
         if gone || !state.config.cleanup_compact || state.cleaning.uncleanable.is_some() {
@@ -175,12 +182,17 @@ impl PartitionLog {
         }
         let limits = state.limits(stable, self.now_ms());
         let facts = state.facts();
-        match decide(&facts, &limits) {
-            Decision::Clean(dirty) => Cleanability::Now(dirty.millionths()),
-            Decision::Later => Cleanability::Later {
+        let dirty = measure(&facts, &limits, false);
+        let expiry = state.tombstone_expiry(standing, &facts, &limits, &dirty);
+        match (decide(&facts, &limits), expiry) {
+            (Decision::Clean(_), _) | (_, Expiry::Now) => Cleanability::Now(dirty.millionths()),
+            (Decision::Later, _) => Cleanability::Later {
                 wants_checkpoint: facts.iter().any(|segment| !segment.settled),
             },
-            Decision::Nothing => Cleanability::Not,
+            (Decision::Nothing, Expiry::Later) => Cleanability::Later {
+                wants_checkpoint: false,
+            },
+            (Decision::Nothing, Expiry::Never) => Cleanability::Not,
         }
     }
 
@@ -189,9 +201,10 @@ impl PartitionLog {
     pub(crate) async fn clean(
         self: &Arc<Self>,
         stable: Offset,
+        standing: ReplicaStanding,
         pace: &mut Pace,
     ) -> Result<Option<CompactionRun>, CleanError> {
-        let Some(plan) = self.plan(stable) else {
+        let Some(plan) = self.plan(stable, standing) else {
             return Ok(None);
         };
         let generation = plan.generation;
@@ -243,7 +256,7 @@ impl PartitionLog {
         self.shared.env.clock.wall().as_millis()
     }
 
-    fn plan(&self, stable: Offset) -> Option<Plan> {
+    fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
         let mut state = self.lock();
         let may = state.config.cleanup_compact && state.cleaning.uncleanable.is_none();
@@ -254,9 +267,11 @@ impl PartitionLog {
         let limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
         let segments = state.facts();
         let dirty = measure(&segments, &limits, false);
-        if dirty.dirty_bytes == 0 {
+        let expiry = state.tombstone_expiry(standing, &segments, &limits, &dirty);
+        if dirty.dirty_bytes == 0 && expiry != Expiry::Now {
             return None;
         }
+        let removable = state.plan_removal(standing);
         state.lowest_cut = None;
         let source = |segment: &Segment| Source {
             base: segment.base,
@@ -278,6 +293,7 @@ impl PartitionLog {
                 .unwrap_or(i64::MAX),
             index_interval: state.config.index_interval_bytes,
             generation: state.generation,
+            removable,
             segments,
             limits,
             dirty,
@@ -292,6 +308,7 @@ impl PartitionLog {
         let built = self.build(&plan, pace).await?;
         let upto = built.upto;
         self.remove_snapshots_to_compact(upto)?;
+        self.store_removal().await?;
         let mut filter = Filter {
             codecs: built.codecs,
             map: built.map,
@@ -301,6 +318,8 @@ impl PartitionLog {
             epoch_starts: std::mem::take(&mut plan.epoch_starts),
             now: plan.limits.now,
             delete_retention_ms: plan.delete_retention_ms,
+            removable: plan.removable,
+            kept: None,
             observed: Observed::default(),
             counted: Counted::default(),
         };
@@ -315,6 +334,7 @@ impl PartitionLog {
             bytes_after += rewritten.1;
         }
         self.note_cleaned(upto).await?;
+        self.note_kept(filter.kept).await?;
         let run = CompactionRun {
             ended: self.shared.env.clock.wall(),
             from: plan.dirty.first,
@@ -462,9 +482,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// A failed sync ends the process, unless the log and its directory are gone.
-    async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
-        if self.is_deleted() {
+    /// A failed sync ends the process, unless a deletion or a rebuild has taken the directory away.
+    pub(super) async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
+        let is_missing = error.source.kind() == std::io::ErrorKind::NotFound;
+        if self.is_deleted() || (is_missing && self.lock().lowest_cut.is_some()) {
             return Err(CleanError::Changed);
         }
         let exit = &self.shared.env.exit;
@@ -530,6 +551,7 @@ impl PartitionLog {
     /// The log ends at `to` now, or begins anew there.
     pub(super) fn cut_cleaned(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
         state.lowest_cut = Some(state.lowest_cut.map_or(to, |lowest| lowest.min(to)));
+        state.cleaning.removal.on_cut();
         if to < state.cleaned {
             self.remove_if_there(CLEANED_FILE)?;
             state.names_dirty = true;
@@ -538,9 +560,14 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// After a stop: where the clean part ends, at most `cut`. Beyond it, the file speaks of
-    /// records that a truncation took away.
+    /// After a stop: reads the cleaner offset and the removal offset.
     pub(super) fn load_cleaned(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
+        self.load_cleaner_offset(state, cut)?;
+        self.load_removal(state)
+    }
+
+    /// An offset beyond `cut` is ignored: it refers to records that a truncation has removed.
+    fn load_cleaner_offset(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
         let path = self.dir.join(CLEANED_FILE);
         let disk = &*self.shared.env.disk;
         let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {

@@ -249,7 +249,7 @@ impl PartitionLog {
         tracing::error!(event = "segment_corrupt", path = %damage.path.display(), position = damage.bytes.start, %from, %upto, "a range of the segment is corrupt");
     }
 
-    fn forget_finding(&self, state: &mut State, from: Offset) {
+    pub(super) fn forget_finding(&self, state: &mut State, from: Offset) {
         if state.findings.remove(&from).is_some() && state.findings.is_empty() {
             self.shared.integrity.remove_damaged(self.id());
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use chronik_io::sync::Mutex;
 use chronik_types::Offset;
 
-use crate::log::PartitionLog;
+use crate::log::{PartitionLog, ReplicaStanding};
 
 /// Told after each window of the journal.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {
@@ -19,6 +19,11 @@ pub trait StableOffsets: std::fmt::Debug + Send + Sync {
     /// The high watermark (exclusive), from which the log derives its last stable offset;
     /// `None` while this node does not know it. Compaction stays below. Called without locks.
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
+
+    /// How the log relates to the other replicas of its partition. Called without locks.
+    fn standing(&self, _log: &PartitionLog) -> ReplicaStanding {
+        ReplicaStanding::Sole
+    }
 }
 
 /// The registered callbacks. Weak, because they may own the logs. None is called under a lock.
@@ -42,6 +47,15 @@ impl Callbacks {
 
     pub(super) fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
         *self.stable_offsets.lock() = Some(stable_offsets);
+    }
+
+    pub(super) fn standing(&self, log: &PartitionLog) -> ReplicaStanding {
+        let source = self.stable_offsets.lock().clone();
+        match source.map(|source| source.upgrade()) {
+            Some(Some(source)) => source.standing(log),
+            Some(None) => ReplicaStanding::Behind,
+            None => ReplicaStanding::Sole,
+        }
     }
 
     /// Up to where a log may be compacted (exclusive); `None` if that is not known now.

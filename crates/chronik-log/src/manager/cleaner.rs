@@ -2,7 +2,7 @@
 //!
 //! Woken by a closed segment, a finished checkpoint or changed settings, and by one timer only
 //! while something dirty is held back (by its age, by the recovery point, by a high watermark, or
-//! because the disk was full). A log that nothing happens to costs nothing. What it reads and
+//! because the disk was full) or tombstones wait for their delete horizon. Any other log that nothing happens to costs nothing. What it reads and
 //! writes is bounded per second, and it waits while the journal has no room: clients come first.
 
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
             found.waiting.push(log);
             continue;
         };
-        match log.cleanability(stable) {
+        match log.cleanability(stable, callbacks.standing(&log)) {
             Cleanability::Now(millionths) => dirty.push((millionths, log)),
             Cleanability::Later { wants_checkpoint } => {
                 found.wants_checkpoint |= wants_checkpoint;
@@ -127,7 +127,8 @@ async fn clean(
         return Ok(None);
     };
     let began = shared.env.clock.now();
-    let run = log.clean(stable, &mut Pace::new(shared, stopped)).await?;
+    let (standing, mut pace) = (callbacks.standing(log), Pace::new(shared, stopped));
+    let run = log.clean(stable, standing, &mut pace).await?;
     if run.is_some() {
         let took = shared.env.clock.now().as_nanos() - began.as_nanos();
         let took = Duration::from_nanos(took).as_millis();

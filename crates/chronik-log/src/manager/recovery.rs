@@ -25,8 +25,8 @@ use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::{Scanned, Traced};
 use crate::log::{
-    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, Shared, dir_name_of, finish_swaps,
-    is_partition_dir,
+    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, Shared, dir_name_of,
+    find_old_logs, finish_swaps, is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
 use crate::shared::remover::Deletion;
@@ -162,6 +162,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     progress
         .journal_bytes
         .store(scanned.bytes, Ordering::Relaxed);
+    let old_logs = find_old_logs(shared, &mut scanned.partitions)?;
     let total = scanned.partitions.len() as u64;
     progress.logs_total.store(total, Ordering::Relaxed);
 
@@ -227,6 +228,9 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
                 PartitionLog::offline(Arc::clone(shared), key, &state)
             }
         };
+        if old_logs.contains(id) {
+            log.note_old_log();
+        }
         progress.logs_done.fetch_add(1, Ordering::Relaxed);
         recovered_logs.push(Arc::new(log));
     }

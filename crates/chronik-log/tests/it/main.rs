@@ -14,6 +14,7 @@ mod inspect;
 mod journal;
 mod paused_disk;
 mod region;
+mod removal;
 mod restart;
 mod retention;
 mod roll;

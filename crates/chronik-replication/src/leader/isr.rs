@@ -205,6 +205,8 @@ impl Leader {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)
             && follower.is_comparable
+            && follower.cleanup.cleaned >= self.removal
+            && !follower.cleanup.is_rebuilding
             && !follower.is_syncing_backlog(self.settings.durability)
             && follower.broker_epoch.is_some()
             && follower.broker_epoch == brokers(follower.node)

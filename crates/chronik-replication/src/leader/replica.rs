@@ -12,6 +12,7 @@ use std::time::Duration;
 use chronik_types::{BrokerEpoch, Durability, Instant, NodeId, Offset};
 
 use super::FollowerFetch;
+use crate::cleanup::CleanupReport;
 
 /// One follower, as its fetches describe it.
 #[derive(Clone, Debug)]
@@ -29,6 +30,11 @@ pub(super) struct Replica {
     /// Outside the ISR and about to join: the high watermark waits for it, else it would run ahead
     /// of a follower that is always a round trip behind.
     pub(super) is_awaited: bool,
+    pub(super) cleanup: CleanupReport,
+    /// When it was last in the ISR or the ELR, or its log end moved; at first, when this record was made.
+    pub(super) active_at: Instant,
+    /// Whether the last review of the removal offset has left it out.
+    pub(super) is_given_up: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +67,9 @@ impl Replica {
             },
             is_comparable: false,
             is_awaited: false,
+            cleanup: CleanupReport::default(),
+            active_at: now,
+            is_given_up: false,
         }
     }
 
@@ -95,7 +104,10 @@ impl Replica {
     ) {
         self.broker_epoch = Some(fetch.broker_epoch);
         self.log_start = Some(fetch.log_start);
-        self.fetch_offset = Some(fetch.fetch_offset);
+        self.cleanup = fetch.cleanup;
+        if self.fetch_offset.replace(fetch.fetch_offset) != Some(fetch.fetch_offset) {
+            self.active_at = now;
+        }
         // What lies above the fetch offset is not known to be the leader's.
         self.durable_offset = fetch.durable_offset.map(|end| end.min(fetch.fetch_offset));
         if self.complete_if_at(log_end, durability) {

@@ -64,6 +64,7 @@ fn fetch(node: NodeId, end: i64) -> FollowerFetch {
         fetch_offset: at(end),
         durable_offset: Some(at(end)),
         log_start: at(0),
+        cleanup: CleanupReport::default(),
     }
 }
 
@@ -416,4 +417,91 @@ fn a_follower_that_is_in_quorum_memory_before_its_idle_leader_stays_in_sync() {
     assert_eq!(leader.on_settings(memory), None);
     // It has nothing more to say.
     assert_eq!(leader.check(seconds(100), &all).proposal, None);
+}
+
+/// A fetch of a complete follower that has compacted below `cleaned`.
+fn report(leader: &mut Leader, now: Instant, node: NodeId, cleanup: CleanupReport) -> Vec<i32> {
+    let fetch = FollowerFetch {
+        cleanup,
+        ..fetch(node, 100)
+    };
+    members(&leader.on_fetch(now, &fetch, at(0), &all).unwrap())
+}
+
+fn cleaned(offset: i64) -> CleanupReport {
+    CleanupReport {
+        cleaned: at(offset),
+        is_rebuilding: false,
+    }
+}
+
+/// The review of a leader that has compacted below 90 and waits for a minute.
+fn review(leader: &mut Leader, now: u64, down_for: u64) -> (i64, bool, Vec<NodeId>) {
+    let absences = Absences {
+        limit: Duration::from_secs(60),
+        down_for: &|node| Duration::from_secs(if node == THREE { down_for } else { 0 }),
+    };
+    let review = leader.review_removal(seconds(now), at(90), absences);
+    (review.offset.get(), review.is_held, review.given_up)
+}
+
+#[test]
+fn the_removal_offset_waits_for_a_lagging_cleaner_in_the_isr_without_a_limit() {
+    let mut leader = leader(&[ME, TWO, THREE], 100, 100, 2);
+    report(&mut leader, seconds(0), TWO, cleaned(95));
+    assert_eq!(review(&mut leader, 1, 0), (0, false, vec![]));
+    report(&mut leader, seconds(1), THREE, cleaned(40));
+    assert_eq!(review(&mut leader, 1000, 0), (40, false, vec![]));
+    report(&mut leader, seconds(1000), THREE, cleaned(95));
+    assert_eq!(review(&mut leader, 1001, 0), (90, false, vec![]));
+}
+
+#[test]
+fn an_absent_replica_holds_the_removal_offset_for_the_limit_also_across_leader_epochs() {
+    let mut first = leader(&[ME, TWO], 100, 100, 2);
+    report(&mut first, seconds(0), TWO, cleaned(95));
+    let mut later = first.clone();
+    assert_eq!(review(&mut first, 60, 0), (0, true, vec![]));
+    assert_eq!(review(&mut first, 61, 0), (90, false, vec![THREE]));
+    assert_eq!(review(&mut first, 62, 0), (90, false, vec![]));
+    assert_eq!(review(&mut later, 1, 61), (90, false, vec![THREE]));
+}
+
+#[test]
+fn a_replica_in_the_elr_and_one_whose_log_grows_are_not_absent() {
+    let mut eligible = leader(&[ME, TWO], 100, 100, 3);
+    let mut catching_up = eligible.clone();
+    let mut registration = registration(1, &[ME, TWO]);
+    registration.elr.push(THREE);
+    let _ = eligible.on_registration(seconds(0), &registration, &all);
+    report(&mut eligible, seconds(0), TWO, cleaned(95));
+    assert_eq!(review(&mut eligible, 1000, 1000), (0, true, vec![]));
+
+    report(&mut catching_up, seconds(0), TWO, cleaned(95));
+    for (now, end, given_up) in [(50, 1, vec![]), (100, 2, vec![]), (150, 2, vec![THREE])] {
+        let _ = catching_up.on_fetch(seconds(now), &fetch(THREE, end), at(0), &all);
+        assert_eq!(review(&mut catching_up, now + 20, 0).2, given_up);
+    }
+}
+
+#[test]
+fn a_stale_replica_joins_the_isr_only_after_its_rebuild() {
+    let mut leader = leader(&[ME], 100, 100, 1);
+    leader.set_removal_offset(at(50));
+    let own = crate::Compacted {
+        cleaned: at(90),
+        removal: at(50),
+    };
+    let rebuilding = CleanupReport {
+        is_rebuilding: true,
+        ..cleaned(50)
+    };
+    for (cleanup, isr, is_stale) in [
+        (cleaned(49), vec![], true),
+        (rebuilding, vec![], false),
+        (cleaned(50), vec![1, 2], false),
+    ] {
+        assert_eq!(report(&mut leader, seconds(1), TWO, cleanup), isr);
+        assert_eq!(leader.cleanup_notice(TWO, own).unwrap().is_stale, is_stale);
+    }
 }

@@ -425,6 +425,7 @@ impl Cluster {
                 Durability::QuorumMemory => None,
             },
             log_start: asked.log_start,
+            cleanup: chronik_replication::CleanupReport::default(),
         };
         let metadata = &self.controller.history[node.seen - 1];
         let effects = match leader.on_fetch(self.now, &fetch, offset(node.log.start), &|id| {

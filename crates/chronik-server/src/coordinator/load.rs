@@ -59,6 +59,8 @@ pub(super) struct Loaded<S> {
     next: Offset,
     /// The leader epoch before `next`.
     epoch: Option<LeaderEpoch>,
+    /// See [`Partition::rebuilds`]. A rebuilt log has the same epochs, and lacks tombstones.
+    rebuilds: u64,
 }
 
 /// Why no more of a log is taken over for now.
@@ -86,7 +88,7 @@ pub(super) async fn load<S: ServedShard>(
 ) -> Option<Loaded<S>> {
     let offsets = partition.log_offsets();
     let warm = warm.filter(|warm| warm.is_of(partition));
-    let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, offsets.log_start));
+    let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, partition));
     let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
     while loaded.next < offsets.log_end {
         let led = |partition: &Partition| partition.positions(None);
@@ -140,7 +142,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
     settings: &S::Settings,
     mut stop: oneshot::Receiver<()>,
 ) -> Option<Loaded<S>> {
-    let mut loaded: Loaded<S> = Loaded::new(settings.clone(), partition.log_offsets().log_start);
+    let mut loaded: Loaded<S> = Loaded::new(settings.clone(), partition);
     loop {
         let readable = |partition: &Partition| match partition.readable(None) {
             Err(PartitionError::NotLeader(_)) => Ok(None),
@@ -166,7 +168,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
             if has_more { Duration::ZERO } else { PAUSE }
         } else {
             // A corrupt leader epoch, which no checksum covers, fails this check until it is repaired.
-            loaded = Loaded::new(settings.clone(), partition.log_offsets().log_start);
+            loaded = Loaded::new(settings.clone(), partition);
             RETRY
         };
         tokio::select! {
@@ -204,7 +206,7 @@ impl Drop for Parked<'_> {
 }
 
 impl<S: ServedShard> Loaded<S> {
-    fn new(settings: S::Settings, log_start: Offset) -> Self {
+    fn new(settings: S::Settings, partition: &Partition) -> Self {
         Self {
             shard: S::new(settings),
             records: 0,
@@ -213,7 +215,8 @@ impl<S: ServedShard> Loaded<S> {
             damaged_from: None,
             reread_at: None,
             failures: 0,
-            next: log_start,
+            rebuilds: partition.rebuilds(),
+            next: partition.log_offsets().log_start,
             epoch: None,
         }
     }
@@ -223,7 +226,9 @@ impl<S: ServedShard> Loaded<S> {
     fn is_of(&self, partition: &Partition) -> bool {
         let offsets = partition.log_offsets();
         let last = || partition.epoch_at(Offset::new(self.next.get() - 1));
-        self.next <= offsets.log_end && (self.next <= offsets.log_start || last() == self.epoch)
+        self.rebuilds == partition.rebuilds()
+            && self.next <= offsets.log_end
+            && (self.next <= offsets.log_start || last() == self.epoch)
     }
 
     /// Takes over a piece of what is committed up to `upto`. Nobody cuts the log of who leads.

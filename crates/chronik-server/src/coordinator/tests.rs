@@ -227,6 +227,7 @@ async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_
         log_end: end,
         durable_end: Some(end),
         high_watermark: Offset::ZERO,
+        cleanup: chronik_replication::CleanupReport::default(),
     };
     let (broker_epoch, epoch) = (BrokerEpoch::new(2), LeaderEpoch::new(2));
     held.on_follower_offsets(OTHER, broker_epoch, epoch, &copied)

@@ -10,8 +10,8 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, credentials, liveness_probe, moves, partition_maintenance, repair, retention,
-    scrub, tls_renewal, transaction_markers, vote_offer,
+    alter_partition, cleanup, credentials, liveness_probe, moves, partition_maintenance, repair,
+    retention, scrub, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -74,6 +74,7 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
         transaction_markers::run(Arc::clone(broker)),
     );
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
+    tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);

@@ -23,9 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
 use chronik_io::sync::{RwLock, RwLockWriteGuard};
-use chronik_log::{DurableListener, LogManager, PartitionLog, StableOffsets};
+use chronik_log::{DurableListener, LogManager, PartitionLog, ReplicaStanding, StableOffsets};
 use chronik_settings::NodeConfig;
-use chronik_types::{BrokerEpoch, NodeId, Offset, PartitionId, TopicId, Uuid};
+use chronik_types::{BrokerEpoch, ChronikVersion, NodeId, Offset, PartitionId, TopicId, Uuid};
 use tokio::task::coop::consume_budget;
 
 use crate::replica::partition::{Partition, PartitionError};
@@ -156,6 +156,9 @@ impl ReplicaManager {
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         // First, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
+        if image.has_level(ChronikVersion::Maintenance) {
+            self.replication.enable_cleanup();
+        }
         let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
         // Durably gone before a topic of the same name takes the directory.
@@ -252,5 +255,11 @@ impl StableOffsets for ReplicaManager {
         let key = log.key();
         let partition = self.get(key.topic_id, key.partition).ok()?;
         Some(partition.high_watermark())
+    }
+
+    fn standing(&self, log: &PartitionLog) -> ReplicaStanding {
+        let key = log.key();
+        let partition = self.get(key.topic_id, key.partition);
+        partition.map_or(ReplicaStanding::Behind, |partition| partition.standing())
     }
 }

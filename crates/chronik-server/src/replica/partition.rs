@@ -8,6 +8,7 @@
 //! - `follower`: appending and truncating as the leader says.
 //! - `read`: reads for consumers.
 //! - `catch_up`: throttling and syncing the backlog of a replica that is not in sync.
+//! - `cleanup`: the removal offset, and the rebuild of a stale replica.
 //! - `storage`: what other layers may know of the log, and retention.
 //! - `damage`: corrupt ranges and their repair.
 //! - `status`: a snapshot for the simulation's checks.
@@ -16,6 +17,7 @@
 //! Absent: which partitions exist (`manager`), and the wire.
 
 mod catch_up;
+mod cleanup;
 mod damage;
 mod follower;
 mod leader;
@@ -215,6 +217,7 @@ struct State {
     throttled: ThrottledReplicas,
     /// Outlives roles, as the unsynced records do.
     backlog_sync: BacklogSync,
+    cleanup: cleanup::Cleanup,
     /// See [`Leadership::since`]; of the past if this node does not lead.
     led_since: LeaderEpoch,
     /// Whether some replica may still have a history that an unclean election has ended; for who leads.
@@ -273,6 +276,7 @@ impl Partition {
                 source: None,
                 throttled: ThrottledReplicas::default(),
                 backlog_sync: BacklogSync::default(),
+                cleanup: cleanup::Cleanup::default(),
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
                 checked_at: None,

@@ -2,7 +2,8 @@
 //! repair a corrupt segment. Sent only at feature level 2.
 //!
 //! ```text
-//! request:  topic uuid, partition i32, from i64, upto i64, witness option (offset i64, epoch i32)
+//! request:  topic uuid, partition i32, from i64, upto i64, witness option (offset i64, epoch i32),
+//!           and optionally, from feature level 6 on, cleaned offset i64, removal offset i64
 //! response: next offset option i64, batches
 //! ```
 //!
@@ -18,6 +19,7 @@ use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::task;
 use chronik_log::{LogRead, ReadError};
 use chronik_protocol::BatchIter;
+use chronik_replication::Compacted;
 use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::replica::manager::ReplicaManager;
@@ -35,6 +37,8 @@ pub(crate) struct RangeFetch {
     /// The range's last offset or a later one, with its leader epoch in the requester's log. Without it,
     /// only committed records are returned.
     pub(crate) witness: Option<(Offset, LeaderEpoch)>,
+    /// How far the requester has compacted, if one of the two replicas may be stale (decision 0032).
+    pub(crate) compacted: Option<Compacted>,
 }
 
 impl RangeFetch {
@@ -48,6 +52,10 @@ impl RangeFetch {
             w.i64(offset.get());
             w.i32(epoch.get());
         });
+        if let Some(compacted) = self.compacted {
+            w.i64(compacted.cleaned.get());
+            w.i64(compacted.removal.get());
+        }
         w.bytes.into()
     }
 
@@ -57,6 +65,13 @@ impl RangeFetch {
             partition: (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?)),
             offsets: Offset::new(r.i64()?)..Offset::new(r.i64()?),
             witness: r.option(|r| Ok((Offset::new(r.i64()?), LeaderEpoch::new(r.i32()?))))?,
+            compacted: match r.is_empty() {
+                true => None,
+                false => Some(Compacted {
+                    cleaned: Offset::new(r.i64()?),
+                    removal: Offset::new(r.i64()?),
+                }),
+            },
         };
         r.end()?;
         match request.offsets.start >= Offset::ZERO && !request.offsets.is_empty() {
@@ -75,12 +90,14 @@ impl RangeFetch {
             None => partition.high_watermark() >= end,
         };
         let log_end = log.offsets().log_end;
-        if log_end < end || !has_same_history() {
+        let may_mix = |other: Compacted| other.may_mix(partition.compacted(), start);
+        let is_usable = || has_same_history() && self.compacted.is_none_or(may_mix);
+        if log_end < end || !is_usable() {
             return Ok(None);
         }
         match log.read_verified(start, RESPONSE_BYTES, log_end) {
-            // Checked again, because a truncation may have come between.
-            Ok(read) => Ok(prefix_below(&read, end).filter(|_| has_same_history())),
+            // Checked again, because a truncation or a compaction may have come between.
+            Ok(read) => Ok(prefix_below(&read, end).filter(|_| is_usable())),
             Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -137,18 +154,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_samples_of_feature_level_2_are_read_and_written_unchanged() {
+    fn the_stored_samples_of_feature_levels_2_and_6_are_read_and_written_unchanged() {
         let stored =
             b"TOPIC-ID-16-BYTE\0\0\0\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0\0\x08\0\0\0\x02";
         let topic = TopicId::new(Uuid::from_bytes(*b"TOPIC-ID-16-BYTE"));
-        let request = RangeFetch {
+        let mut request = RangeFetch {
             partition: (topic, PartitionId::new(3)),
             offsets: Offset::new(7)..Offset::new(9),
             witness: Some((Offset::new(8), LeaderEpoch::new(2))),
+            compacted: None,
         };
         assert_eq!(request.encode(), stored[..]);
         assert_eq!(RangeFetch::decode(stored).unwrap(), request);
         assert!(RangeFetch::decode(&stored[1..]).is_err());
+
+        let level_6 = [&stored[..], b"\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x05"].concat();
+        request.compacted = Some(Compacted {
+            cleaned: Offset::new(6),
+            removal: Offset::new(5),
+        });
+        assert_eq!(request.encode(), level_6);
+        assert_eq!(RangeFetch::decode(&level_6).unwrap(), request);
 
         let read = LogRead {
             batches: Bytes::from_static(b"batches"),

@@ -24,6 +24,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
@@ -69,6 +70,7 @@ pub(crate) struct Replication {
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
     pub(crate) changes: PartitionChanges,
+    coordinates_cleanup: AtomicBool,
 }
 
 impl Replication {
@@ -92,7 +94,19 @@ impl Replication {
             deadlines: Deadlines::default(),
             throttles: Arc::default(),
             changes: PartitionChanges::default(),
+            coordinates_cleanup: AtomicBool::new(false),
         })
+    }
+
+    /// Whether replicas exchange how far they are compacted. Until then no removal offset advances,
+    /// except that of a sole replica.
+    pub(crate) fn coordinates_cleanup(&self) -> bool {
+        self.coordinates_cleanup.load(Ordering::Relaxed)
+    }
+
+    /// The cluster has feature level 6.
+    pub(crate) fn enable_cleanup(&self) {
+        self.coordinates_cleanup.store(true, Ordering::Relaxed);
     }
 
     /// Who may come to be in sync with a topic's partitions.

@@ -150,11 +150,19 @@ async fn repair_piece(
         partition: key,
         offsets: damage.offsets.start..end,
         witness: partition.epoch_at(offset).map(|epoch| (offset, epoch)),
+        compacted: None,
     });
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
         let fetch = |request| fetch(node, other, request);
-        let intact = match fetch_piece(request.clone(), fetch).await {
+        // The removal offset never passes a complete replica, so two of those need no comparison.
+        let may_be_stale = !is_complete(&other) || !is_complete(&node.config.node_id);
+        let compares = may_be_stale && image.has_level(ChronikVersion::Maintenance);
+        let request = RangeFetch {
+            compacted: compares.then(|| partition.compacted()),
+            ..request.clone()
+        };
+        let intact = match fetch_piece(request, fetch).await {
             Ok(Some(intact)) => intact,
             Err(reason) if is_complete(&other) => {
                 failure = Failure::Other(format!("node {other}: {reason}"));
@@ -261,6 +269,7 @@ mod tests {
             partition: (TopicId::new(Uuid::from_bytes([1; 16])), PartitionId::new(0)),
             offsets: Offset::ZERO..Offset::new(300),
             witness: None,
+            compacted: None,
         };
         let mut pieces = Vec::new();
         while let Some(piece) = fetch_piece(request.clone(), fetch).await.unwrap() {

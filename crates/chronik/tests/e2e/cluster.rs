@@ -3,6 +3,7 @@
 //!
 //! A connection here goes to one node and stays there; a client goes where the cluster sends it.
 
+mod absences;
 mod address;
 mod deletions;
 mod events;

@@ -5,6 +5,7 @@
 //! - A tombstone stays until its batch's delete horizon, which the first pass sets.
 //! - Data of an aborted transaction goes at once; a marker stays until a pass finds none of its
 //!   data, and then until a delete horizon.
+//! - Tombstones and markers also stay while another replica may need them (`removal`).
 //! - A batch that loses all its records goes too, unless it is the last of a producer with state
 //!   (I7), the first of a leader epoch (I2), or ends where this round ends: those stay without records,
 //!   and reads for consumers omit them.
@@ -22,6 +23,7 @@ use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
 
 use super::offset_map::OffsetMap;
+use super::removal::{KeptTombstones, Removable};
 use super::transactions::{Aborted, Observed};
 use crate::batch::Header;
 use crate::codec_pool::CodecPool;
@@ -62,6 +64,8 @@ pub(super) struct Filter {
     pub(super) now: i64,
     /// `delete.retention.ms`
     pub(super) delete_retention_ms: i64,
+    pub(super) removable: Removable,
+    pub(super) kept: Option<KeptTombstones>,
     pub(super) observed: Observed,
     pub(super) counted: Counted,
 }
@@ -86,13 +90,16 @@ impl Filter {
         if header.count == 0 {
             return self.emptied(header, batch);
         }
+        let Some(below) = self.removable.markers_below else {
+            return Ok(Verdict::Keep);
+        };
         match delete_horizon(header) {
             None => {
                 let horizon = Some(self.new_horizon());
                 let marked = self.retain(batch, batch.len(), horizon, |_| true)?;
                 Ok(marked.map_or(Verdict::Keep, Verdict::Replace))
             }
-            Some(horizon) if horizon <= self.now => {
+            Some(horizon) if horizon <= self.now && header.base_offset < below => {
                 self.counted.dropped += 1;
                 self.emptied(header, batch)
             }
@@ -118,24 +125,27 @@ impl Filter {
         }
         let horizon = delete_horizon(header);
         let read = self.codecs.run_blocking(read_demand(batch), |limits| {
-            let (mut gone, mut tombstones) = (0, false);
+            let (mut gone, mut tombstone) = (0, None);
             let bytes = for_each_record(batch, limits, |record| {
                 let stays = self.stays(record, horizon);
-                tombstones |= stays && !record.has_value;
+                if stays && !record.has_value {
+                    tombstone.get_or_insert_with(|| Offset::new(record.offset));
+                }
                 gone += u64::from(!stays);
             })?;
-            Ok((bytes, gone, tombstones))
+            Ok((bytes, gone, tombstone))
         });
         // Its checksum fits, so an earlier release stored it unvalidated, or it needs more memory
         // than this node has. It stays as it is, and only its own keys are not compacted.
-        let Ok((bytes, gone, tombstones)) = read else {
+        let Ok((bytes, gone, tombstone)) = read else {
             return Ok(Verdict::Keep);
         };
         self.counted.dropped += gone;
         if gone == count {
             return self.emptied(header, batch);
         }
-        let new_horizon = (tombstones && horizon.is_none()).then(|| self.new_horizon());
+        self.note_kept(tombstone, horizon);
+        let new_horizon = (tombstone.is_some() && horizon.is_none()).then(|| self.new_horizon());
         if gone == 0 && new_horizon.is_none() {
             return Ok(Verdict::Keep);
         }
@@ -146,7 +156,18 @@ impl Filter {
                 self.counted.dropped -= gone;
                 Ok(Verdict::Keep)
             }
-            rewritten => Ok(rewritten?.map_or(Verdict::Drop, Verdict::Replace)),
+            rewritten => {
+                self.note_kept(tombstone, new_horizon);
+                Ok(rewritten?.map_or(Verdict::Drop, Verdict::Replace))
+            }
+        }
+    }
+
+    /// Notes the first tombstone that stays in a batch, if the batch has a delete horizon.
+    fn note_kept(&mut self, tombstone: Option<Offset>, horizon: Option<i64>) {
+        if let Some((first, horizon)) = tombstone.zip(horizon) {
+            let kept = self.kept.get_or_insert(KeptTombstones { first, horizon });
+            kept.horizon = kept.horizon.max(horizon);
         }
     }
 
@@ -158,7 +179,9 @@ impl Filter {
                 .get(key)
                 .is_none_or(|last| record.offset >= last.get() + off_by_one)
         };
-        let in_time = record.has_value || horizon.is_none_or(|horizon| self.now < horizon);
+        let in_time = record.has_value
+            || record.offset >= self.removable.tombstones_below.get()
+            || horizon.is_none_or(|horizon| self.now < horizon);
         record.offset >= self.upto.get() || (in_time && record.key.is_some_and(is_last))
     }
 

@@ -102,6 +102,7 @@ impl Led {
             log_end: end,
             durable_end: Some(end),
             high_watermark: Offset::ZERO,
+            cleanup: chronik_replication::CleanupReport::default(),
         };
         let copied = led
             .partition

@@ -108,6 +108,13 @@ fn add_replication(scrape: &mut Scrape, node: &Broker) {
     let replication = node.replicas.replication();
     replication.changes.add_metrics(scrape);
     replication.throttles.add_metrics(scrape);
+    let partitions = node.replicas.all();
+    let held = partitions.iter().filter(|p| p.is_removal_held()).count();
+    let help = "Partitions led by this node that keep tombstones and transaction markers for a replica outside the ISR.";
+    scrape.gauge("partitions_removal_held", help, held);
+    let rebuilding = partitions.iter().filter(|p| p.is_rebuilding()).count();
+    let help = "Replicas on this node that are being rebuilt and still have their old log.";
+    scrape.gauge("replicas_rebuilding", help, rebuilding);
     let help =
         "This node's chronik.moves.bytes.per.second; the largest integer if it is unlimited.";
     scrape.gauge("move_rate_limit_bytes", help, node.move_rate());

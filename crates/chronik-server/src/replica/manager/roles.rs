@@ -49,7 +49,9 @@ impl ReplicaManager {
             let _ = partition.log.reject_later_epoch(told.leader_epoch);
             if told.leader == Some(self.node) {
                 partition.settle().await;
-                partition.lead(&registration(told), told.unclean_epoch);
+                if partition.prepare_to_lead().await {
+                    partition.lead(&registration(told), told.unclean_epoch);
+                }
             } else {
                 if !partition.follows(CurrentLeader::of(told)) {
                     partition.settle().await;

@@ -12,6 +12,7 @@ use chronik_replication::{
 };
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset};
 
+use super::cleanup::RebuildStep;
 use super::{CurrentLeader, Partition, PartitionError, Positions, Role, State};
 use crate::replica::replication::fetcher::Source;
 use crate::replica::replication::wire::ReplicaFetchPartition;
@@ -184,9 +185,25 @@ impl Partition {
         epoch: LeaderEpoch,
         part: &ReplicaFetchPartition,
     ) -> AfterFetch {
+        let state = &mut *self.lock();
+        let after = self.apply_response(state, leader, epoch, part);
+        let is_applied = matches!(after, AfterFetch::Appended | AfterFetch::Nothing);
+        match &part.cleanup {
+            Some(notice) if is_applied && self.has_caught_up(notice) => {
+                self.start_step(state, leader, RebuildStep::Finish)
+            }
+            _ => after,
+        }
+    }
+
+    fn apply_response(
+        self: &Arc<Self>,
+        state: &mut State,
+        leader: NodeId,
+        epoch: LeaderEpoch,
+        part: &ReplicaFetchPartition,
+    ) -> AfterFetch {
         let now = self.replication.clock.now();
-        let mut state = self.lock();
-        let state = &mut *state;
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
             return AfterFetch::Changing;
@@ -196,6 +213,9 @@ impl Partition {
         let Some(asked) = view.with(|log| follower.next_fetch(now, log)) else {
             return AfterFetch::Changing;
         };
+        if let Some(step) = part.cleanup.and_then(|notice| self.step_before(&notice)) {
+            return self.start_step(state, leader, step);
+        }
         let effect = view.with(|log| follower.on_answer(now, &asked, &part.answer, log));
         match effect {
             FollowerEffect::None => AfterFetch::Nothing,
@@ -216,6 +236,9 @@ impl Partition {
                     self.advance_to(state, progress);
                 }
                 after
+            }
+            FollowerEffect::TruncateTo(to) if self.is_compacted_beyond(to) => {
+                self.start_step(state, leader, RebuildStep::Begin)
             }
             FollowerEffect::TruncateTo(to) => self.change(follower, leader, Change::Truncate(to)),
             FollowerEffect::ResetTo(to) => self.change(follower, leader, Change::Reset(to)),
@@ -317,7 +340,7 @@ impl Partition {
         self.log.set_durability(class).await
     }
 
-    async fn on_changed(self: &Arc<Self>, leader: NodeId, done: Result<(), LogError>) {
+    pub(super) async fn on_changed(self: &Arc<Self>, leader: NodeId, done: Result<(), LogError>) {
         let clock = &self.replication.clock;
         let (until, source) = {
             let mut state = self.lock();

@@ -190,6 +190,7 @@ impl Partition {
             fetch_offset: held.log_end,
             durable_offset: held.durable_end,
             log_start: held.log_start,
+            cleanup: held.cleanup,
         };
         let (now, live) = (
             self.replication.clock.now(),
@@ -198,6 +199,7 @@ impl Partition {
         let Ok(leader) = state.leader() else {
             return Err(FetchRefused::NotReplica);
         };
+        leader.set_removal_offset(self.removal_offset_to_join());
         let effects = leader.on_fetch(now, &fetch, log_start, &|node| live.get(&node).copied())?;
         self.carry_out(state, effects);
         state.deletions.notify_waiters();

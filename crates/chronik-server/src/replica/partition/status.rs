@@ -20,6 +20,8 @@ pub struct ReplicaStatus {
     pub high_watermark: Offset,
     /// Exclusive end of what `read_committed` consumers get from this node.
     pub last_stable_offset: Offset,
+    /// How often this process has begun to rebuild the replica, which takes its high watermark back.
+    pub rebuilds: u64,
 }
 
 /// A partition's replica on a node.
@@ -50,6 +52,7 @@ impl Partition {
                 partition_epoch: Some(leader.partition_epoch()),
                 high_watermark: leader.high_watermark(),
                 last_stable_offset: self.log.last_stable_offset(leader.high_watermark()),
+                rebuilds: state.cleanup.rebuilds,
             }),
             Role::Follower { follower, .. } => Some(ReplicaStatus {
                 leads: false,
@@ -57,6 +60,7 @@ impl Partition {
                 partition_epoch: None,
                 high_watermark: follower.high_watermark(),
                 last_stable_offset: self.log.last_stable_offset(follower.high_watermark()),
+                rebuilds: state.cleanup.rebuilds,
             }),
             Role::Elsewhere(_) | Role::Gone => None,
         }

@@ -258,7 +258,7 @@ impl Conversation {
                 .map_or(NextFetch::Elsewhere, |p| p.next_fetch(fetcher.leader));
             match (partition, next) {
                 (Some(partition), NextFetch::From(position)) => {
-                    let held = FollowerOffsets::from(&position);
+                    let held = FollowerOffsets::new(&position, partition.cleanup_report());
                     let stream = self.stream(key, partition);
                     if stream.is_open && stream.epoch == position.leader_epoch {
                         request.held.push((stream.index, held));

@@ -48,12 +48,15 @@ pub(crate) type Answered = (u32, Vec<Bytes>);
 #[derive(Clone)]
 struct Stream {
     partition: Arc<Partition>,
+    follower: NodeId,
     number: u32,
     epoch: LeaderEpoch,
     /// Where what is sent next begins.
     next: Offset,
     /// The high watermark and the log's start that the follower knows.
     told: (Offset, Offset),
+    /// The removal offset of the last notice without records, and whether it called the follower stale.
+    notified: Option<(Offset, bool)>,
     /// When a read last reached the log end.
     caught_up_at: Option<Instant>,
     /// Whether any records were sent.
@@ -186,6 +189,8 @@ impl Session {
         partition.add_follower(handle, begin)?;
         let stream = Stream {
             partition,
+            follower: self.follower,
+            notified: None,
             number: begin.number,
             epoch: begin.leader_epoch,
             next: begin.held.log_end,
@@ -231,6 +236,7 @@ impl Session {
             number,
             answer: refused.answer(),
             records: Bytes::new(),
+            cleanup: None,
         });
         self.records.mark(index);
     }
@@ -279,6 +285,7 @@ impl Session {
                         number,
                         answer: refused.answer(),
                         records: Bytes::new(),
+                        cleanup: None,
                     });
                 }
             }
@@ -293,9 +300,19 @@ impl Session {
     fn take_offset_updates(&mut self) -> Vec<ReplicaFetchPartition> {
         let mut offset_updates = Vec::new();
         for index in self.offset_updates.take() {
-            if let Some(stream) = self.streams.get_mut(&index)
-                && let Ok(positions) = stream.partition.positions(Some(stream.epoch))
-                && (positions.high_watermark > stream.told.0 || positions.log_start > stream.told.1)
+            let Some(stream) = self.streams.get_mut(&index) else {
+                continue;
+            };
+            let Ok(positions) = stream.partition.positions(Some(stream.epoch)) else {
+                continue;
+            };
+            let Ok(cleanup) = stream.partition.cleanup_notice(self.follower) else {
+                continue;
+            };
+            let notified = cleanup.map(|notice| (notice.leader.removal, notice.is_stale));
+            if std::mem::replace(&mut stream.notified, notified) != notified
+                || positions.high_watermark > stream.told.0
+                || positions.log_start > stream.told.1
             {
                 stream.told = (positions.high_watermark, positions.log_start);
                 offset_updates.push(ReplicaFetchPartition {
@@ -303,6 +320,7 @@ impl Session {
                     number: stream.number,
                     answer: answer(positions.high_watermark, positions.log_start),
                     records: Bytes::new(),
+                    cleanup,
                 });
             }
         }
@@ -346,6 +364,8 @@ impl Stream {
             self.partition.name(),
             read.next_offset
         );
+        // After the read, so that the notice covers whatever compaction has removed from these records.
+        let cleanup = self.partition.cleanup_notice(self.follower)?;
         self.next = read.next_offset;
         self.has_sent = true;
         self.told = (positions.high_watermark, positions.log_start);
@@ -357,6 +377,7 @@ impl Stream {
                 ..answer(positions.high_watermark, positions.log_start)
             },
             records: read.batches,
+            cleanup,
         };
         Ok(Some((part, self.next < upto)))
     }

@@ -1,24 +1,34 @@
 //! What a follower's node and a leader's node tell each other about copies.
 //!
 //! ```text
-//! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32], grant
+//! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32], grant,
+//!          [report]
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
 //!             last fetched epoch option i32, holdings
 //!   holdings: log start i64, log end i64, durable end option i64, high watermark i64
 //!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
-//! answer:  [part], the records of all parts in their order
+//!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty
+//! answer:  [part], the records of all parts in their order, [notice]
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
+//!   notice:   position of its part u32, cleaned offset i64, removal offset i64, join offset i64,
+//!             stale u8; the list is absent if it is empty
 //! ```
+//!
+//! Reports and notices need feature level 6, and exist only for logs that were compacted.
 //!
 //! A partition has an index for the life of the connection. Its records come as a stream that the
 //! follower begins where its log ends; what follows is sent without being asked for again, as long as
 //! a request is there to be answered. After anything went wrong a new stream begins under the next
 //! number, and what still arrives of the old one is nobody's.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
-use chronik_replication::{Diverging, FetchAnswer, FetchPosition};
+use chronik_replication::{
+    CleanupNotice, CleanupReport, Compacted, Diverging, FetchAnswer, FetchPosition,
+};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
 /// What a follower wants and has.
@@ -65,15 +75,17 @@ pub(crate) struct FollowerOffsets {
     /// be synced, else `None`.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
+    pub(crate) cleanup: CleanupReport,
 }
 
-impl From<&FetchPosition> for FollowerOffsets {
-    fn from(position: &FetchPosition) -> Self {
+impl FollowerOffsets {
+    pub(crate) fn new(position: &FetchPosition, cleanup: CleanupReport) -> Self {
         Self {
             log_start: position.log_start,
             log_end: position.fetch_offset,
             durable_end: position.durable_offset,
             high_watermark: position.high_watermark,
+            cleanup,
         }
     }
 }
@@ -85,6 +97,7 @@ pub(crate) struct ReplicaFetchPartition {
     pub(crate) number: u32,
     pub(crate) answer: FetchAnswer,
     pub(crate) records: Bytes,
+    pub(crate) cleanup: Option<CleanupNotice>,
 }
 
 impl ReplicaFetchRequest {
@@ -119,16 +132,31 @@ impl ReplicaFetchRequest {
             write_held(w, held);
         });
         w.list(self.end.iter(), |w, index| w.u32(*index));
-        if let Some(grant) = self.grant {
+        let begun = self.begin.iter().map(|begin| (begin.index, begin.held));
+        let reports: Vec<_> = (begun.chain(self.held.iter().copied()))
+            .filter(|(_, held)| held.cleanup != CleanupReport::default())
+            .collect();
+        let unlimited = (!reports.is_empty()).then_some(Grant {
+            follower_bytes: u32::MAX,
+            move_bytes: u32::MAX,
+        });
+        if let Some(grant) = self.grant.or(unlimited) {
             w.u32(grant.follower_bytes);
             w.u32(grant.move_bytes);
+        }
+        if !reports.is_empty() {
+            w.list(reports.iter(), |w, (index, held)| {
+                w.u32(*index);
+                w.i64(held.cleanup.cleaned.get());
+                w.bool(held.cleanup.is_rebuilding);
+            });
         }
         w.bytes.into()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
-        let request = Self {
+        let mut request = Self {
             broker_epoch: BrokerEpoch::new(r.u64()?),
             begin: r.list(|r| {
                 Ok(Begin {
@@ -151,6 +179,22 @@ impl ReplicaFetchRequest {
                 }),
             },
         };
+        if !r.is_empty() {
+            let reports = r.list(|r| {
+                let index = r.u32()?;
+                let report = CleanupReport {
+                    cleaned: offset(r)?,
+                    is_rebuilding: r.bool()?,
+                };
+                Ok((index, report))
+            })?;
+            let reports: BTreeMap<_, _> = reports.into_iter().collect();
+            let begun = request.begin.iter_mut().map(|b| (b.index, &mut b.held));
+            let others = request.held.iter_mut().map(|(index, held)| (*index, held));
+            for (index, held) in begun.chain(others) {
+                held.cleanup = reports.get(&index).copied().unwrap_or_default();
+            }
+        }
         r.end()?;
         Ok(request)
     }
@@ -169,6 +213,7 @@ fn read_held(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
         log_end: Offset::new(r.i64()?),
         durable_end: r.option(offset)?,
         high_watermark: Offset::new(r.i64()?),
+        cleanup: CleanupReport::default(),
     })
 }
 
@@ -191,10 +236,48 @@ pub(crate) fn encode_parts(parts: Vec<ReplicaFetchPartition>) -> Vec<Bytes> {
         w.option(part.answer.log_start, |w, at| w.i64(at.get()));
         w.count(part.records.len());
     });
-    let records = parts.into_iter().map(|part| part.records);
+    let notices = encode_notices(&parts);
+    let rest = parts.into_iter().map(|part| part.records).chain([notices]);
     std::iter::once(Bytes::from(w.bytes))
-        .chain(records.filter(|records| !records.is_empty()))
+        .chain(rest.filter(|bytes| !bytes.is_empty()))
         .collect()
+}
+
+fn encode_notices(parts: &[ReplicaFetchPartition]) -> Bytes {
+    let notices: Vec<_> = (parts.iter().enumerate())
+        .filter_map(|(at, part)| Some((at, part.cleanup?)))
+        .collect();
+    if notices.is_empty() {
+        return Bytes::new();
+    }
+    let mut w = Writer::default();
+    w.list(notices.iter(), |w, (at, notice)| {
+        w.count(*at);
+        w.i64(notice.leader.cleaned.get());
+        w.i64(notice.leader.removal.get());
+        w.i64(notice.join_offset.get());
+        w.bool(notice.is_stale);
+    });
+    w.bytes.into()
+}
+
+/// The notices with the positions of their parts.
+fn decode_notices(bytes: &[u8]) -> Result<Vec<(usize, CleanupNotice)>, DecodeError> {
+    if bytes.is_empty() {
+        return Ok(Vec::new());
+    }
+    Reader::new(bytes).list(|r| {
+        let at = r.u32()? as usize;
+        let notice = CleanupNotice {
+            leader: Compacted {
+                cleaned: offset(r)?,
+                removal: offset(r)?,
+            },
+            join_offset: offset(r)?,
+            is_stale: r.bool()?,
+        };
+        Ok((at, notice))
+    })
 }
 
 /// Reads an answer; the records share its bytes.
@@ -224,6 +307,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
             number,
             answer,
             records: Bytes::new(),
+            cleanup: None,
         };
         Ok((part, len))
     })?;
@@ -235,6 +319,11 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
         })?;
         part.records = bytes.slice(at..end);
         at = end;
+    }
+    for (position, notice) in decode_notices(&bytes[at..])? {
+        let part = parts.get_mut(position);
+        let (part, _) = part.ok_or(DecodeError::Invalid { what: "notice" })?;
+        part.cleanup = Some(notice);
     }
     Ok(parts.into_iter().map(|(part, _)| part).collect())
 }
@@ -250,6 +339,10 @@ mod tests {
         log_end: Offset::new(9),
         durable_end: Some(Offset::new(7)),
         high_watermark: Offset::new(5),
+        cleanup: CleanupReport {
+            cleaned: Offset::ZERO,
+            is_rebuilding: false,
+        },
     };
 
     #[test]
@@ -287,6 +380,51 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_samples_of_feature_level_6_follow_the_messages_of_level_2() {
+        let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(4));
+        request.held.extend([(3, HELD), (4, HELD)]);
+        request.grant = Some(Grant {
+            follower_bytes: 1,
+            move_bytes: 2,
+        });
+        let report = b"\0\0\0\x01\0\0\0\x04\0\0\0\0\0\0\0\x06\x01";
+        let stored = [&request.encode()[..], report].concat();
+        request.held[1].1.cleanup = CleanupReport {
+            cleaned: Offset::new(6),
+            is_rebuilding: true,
+        };
+        assert_eq!(request.encode(), stored);
+        assert_eq!(ReplicaFetchRequest::decode(&stored).unwrap(), request);
+
+        let mut part = ReplicaFetchPartition {
+            index: 3,
+            number: 1,
+            answer: FetchAnswer {
+                error: ErrorCode::None,
+                diverging: None,
+                high_watermark: None,
+                log_start: None,
+                has_records: true,
+            },
+            records: Bytes::from_static(b"records"),
+            cleanup: None,
+        };
+        let notice =
+            b"\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x09\x01";
+        let stored = [&encode_parts(vec![part.clone()]).concat()[..], notice].concat();
+        part.cleanup = Some(CleanupNotice {
+            leader: Compacted {
+                cleaned: Offset::new(7),
+                removal: Offset::new(6),
+            },
+            join_offset: Offset::new(9),
+            is_stale: true,
+        });
+        assert_eq!(encode_parts(vec![part.clone()]).concat(), stored);
+        assert_eq!(decode_parts(&stored.into()).unwrap(), [part]);
+    }
+
+    #[test]
     fn answers_come_back_as_they_were_and_lengths_that_lie_are_refused() {
         let part = |index, records: &'static [u8]| ReplicaFetchPartition {
             index,
@@ -302,6 +440,7 @@ mod tests {
                 has_records: !records.is_empty(),
             },
             records: Bytes::from_static(records),
+            cleanup: None,
         };
         let parts = vec![part(1, b"first"), part(2, b""), part(3, b"third")];
         let bytes = Bytes::from(encode_parts(parts.clone()).concat());

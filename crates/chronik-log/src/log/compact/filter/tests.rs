@@ -79,6 +79,11 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
         codecs: CodecPool::new(Clock::real(), Waits::default(), 4 << 20),
         now,
         delete_retention_ms: RETENTION,
+        removable: Removable {
+            tombstones_below: Offset::new(i64::MAX),
+            markers_below: Some(Offset::new(i64::MAX)),
+        },
+        kept: None,
         observed: Observed::default(),
         counted: Counted::default(),
     };

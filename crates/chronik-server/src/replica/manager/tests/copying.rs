@@ -22,6 +22,7 @@ fn cut_to_one() -> ReplicaFetchPartition {
         number: 0,
         answer: diverges.answer(),
         records: Bytes::new(),
+        cleanup: None,
     }
 }
 
@@ -71,6 +72,7 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchEr
             log_end: one,
             durable_end: Some(one),
             high_watermark: log_start,
+            cleanup: chronik_replication::CleanupReport::default(),
         },
     };
     led.add_follower(handle, &begin)
@@ -197,6 +199,7 @@ async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
         number: 0,
         answer: ReplicaFetchError::Code(ErrorCode::FencedLeaderEpoch).answer(),
         records: Bytes::new(),
+        cleanup: None,
     };
     let is_copied_after = |epoch| {
         copied.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced);
@@ -239,6 +242,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
             log_end: Offset::new(2),
             durable_end: Some(Offset::new(2)),
             high_watermark: Offset::ZERO,
+            cleanup: chronik_replication::CleanupReport::default(),
         },
     });
     // Its log was busy when it heard of the deletion.
@@ -287,6 +291,7 @@ async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
             has_records: true,
         },
         records: third.into(),
+        cleanup: None,
     };
     let after = copied.on_fetch_response(OTHER, LeaderEpoch::new(0), &part);
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");

@@ -89,6 +89,7 @@ async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_mo
             number: 0,
             answer: diverges.answer(),
             records: Bytes::new(),
+            cleanup: None,
         };
         held.on_fetch_response(OTHER, LeaderEpoch::new(1), &part);
         let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;

@@ -86,6 +86,7 @@ impl Link {
                 log_end: Offset::ZERO,
                 durable_end: Some(Offset::ZERO),
                 high_watermark: Offset::ZERO,
+                cleanup: chronik_replication::CleanupReport::default(),
             },
         });
         let mut link = Self {

@@ -1,0 +1,409 @@
+//! Keeps the old log of a replica that is being rebuilt, until the new log has caught up (decision 0032).
+//!
+//! ```text
+//! begin:    sync ─► write `log-end` ─► rename to `<name>.<topic id>-stale` ─► reset in the journal
+//! finish:   sync the new log ─► remove `log-end` ─► delete the directory
+//! restore:  delete the new log's directory ─► old recovery point in the journal ─► rename back ─► load
+//! ```
+//!
+//! Each step is durable before the next. After a crash, a `-stale` directory with `log-end` is an old log;
+//! if the partition's own directory is missing then, its log is empty, whatever the journal says.
+//! `log-end` has what the journal would have for the old log:
+//!
+//! ```text
+//! 0                                                  the format's version
+//! <log start> <log end> <segment base> <position>    the last segment and its size
+//! <checksum>                                         the CRC-32C of the lines above, in hexadecimal
+//! ```
+//!
+//! Keeps I1: the old log may become the last copy. Absent: when to rebuild (`chronik-replication`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use chronik_io::ExitCode;
+use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_io::task::{blocking, detached};
+use chronik_types::{Offset, TopicName};
+use tokio::sync::oneshot;
+
+use super::checkpoint::{Scope, sync};
+use super::compact::Cleaning;
+use super::{Failed, Found, Gate, PartitionLog, Shared, State, dir_name_of};
+use crate::batch::checksum;
+use crate::error::{FileError, LogError};
+use crate::index::open_if_there;
+use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
+use crate::journal::scan::Traced;
+use crate::shared::remover::WaitsForDirectory;
+
+const FILE: &str = "log-end";
+const SUFFIX: &str = "-stale";
+/// So that the directory's name has at most 255 bytes.
+const TOPIC_BYTES_MAX: usize = 200;
+
+/// The contents of `log-end`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Extent {
+    log_start: Offset,
+    end: RecoveryPoint,
+}
+
+impl PartitionLog {
+    /// Empties the log, and keeps its files as the old log. If there already is an old log, that one
+    /// stays. The caller appends nothing meanwhile.
+    pub async fn begin_rebuild(self: &Arc<Self>) -> Result<(), LogError> {
+        let log = Arc::clone(self);
+        // The gate must open again even if the caller goes away.
+        detached(async move {
+            if !log.cleanup_offsets().has_old_log {
+                let _no_swap = log.rewriting.lock().await;
+                log.close_gate()?;
+                let moved = log.move_aside().await;
+                log.directory_is_free();
+                moved?;
+            }
+            log.reset(log.offsets().log_start).await
+        })
+        .await
+    }
+
+    /// Deletes the old log. The caller has synced the new one, which has everything that is committed.
+    pub async fn finish_rebuild(&self) -> Result<(), LogError> {
+        if !self.cleanup_offsets().has_old_log {
+            return Ok(());
+        }
+        let (disk, dir) = (&self.shared.env.disk, self.old_dir());
+        // An operator may have deleted the directory to free space.
+        let missing_is_fine = |result: std::io::Result<()>, action| match result {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(FileError::new(action, &dir, e)),
+            _ => Ok(()),
+        };
+        missing_is_fine(disk.remove_file(&dir.join(FILE)), "remove a file of")?;
+        if let Err(error) = missing_is_fine(disk.sync_dir(&dir).await, "sync") {
+            self.exit(&error.to_string()).await;
+        }
+        self.lock().cleaning.has_old_log = false;
+        Ok(self.shared.remover.rename_for_deletion(&self.old_name())?)
+    }
+
+    /// Gives up a rebuild: the old log takes the place of the new one. Returns false if there is no
+    /// usable old log. The caller appends nothing meanwhile.
+    pub async fn restore_old_log(self: &Arc<Self>) -> Result<bool, LogError> {
+        if !self.cleanup_offsets().has_old_log {
+            return Ok(false);
+        }
+        let log = Arc::clone(self);
+        detached(async move {
+            let Some(extent) = log.read_extent()? else {
+                log.keep_old_log_as_stray().await?;
+                return Ok(false);
+            };
+            log.reset(extent.log_start).await?;
+            let _no_swap = log.rewriting.lock().await;
+            log.close_gate()?;
+            let moved = log.move_back(extent).await;
+            log.directory_is_free();
+            moved.map(|()| true)
+        })
+        .await
+    }
+
+    /// Leaves the old log to the operator, as a stray directory.
+    pub(crate) async fn keep_old_log_as_stray(&self) -> Result<(), LogError> {
+        if !self.cleanup_offsets().has_old_log {
+            return Ok(());
+        }
+        keep_as_stray(&self.shared, &self.old_name())?;
+        self.sync_root().await;
+        self.lock().cleaning.has_old_log = false;
+        Ok(())
+    }
+
+    /// Recovery has found an old log.
+    pub(crate) fn note_old_log(&self) {
+        self.lock().cleaning.has_old_log = true;
+    }
+
+    fn close_gate(&self) -> Result<(), LogError> {
+        let mut state = self.lock();
+        state.check_change()?;
+        state.gate = Gate::Busy;
+        Ok(())
+    }
+
+    async fn move_aside(self: &Arc<Self>) -> Result<(), LogError> {
+        let disk = &self.shared.env.disk;
+        self.shared.journal.queue.flush().await;
+        let _alone = self.shared.housekeeper.checkpointing.lock().await;
+        let work = self.begin_checkpoint(Scope::Everything)?;
+        sync(&self.shared, work.as_slice()).await;
+        let (path, file, _) = {
+            let state = self.lock();
+            state.check_busy()?;
+            if state.segments.is_empty() {
+                return Ok(());
+            }
+            let extent = Extent {
+                log_start: state.log_start,
+                end: self.point_at_end(&state),
+            };
+            self.write_whole(FILE, extent.encode().into_bytes())?
+        };
+        if let Err(e) = file.sync().await {
+            self.fatal(FileError::new("sync", &path, e)).await?;
+        }
+        if let Err(e) = disk.sync_dir(&self.dir).await {
+            self.fatal(FileError::new("sync", &self.dir, e)).await?;
+        }
+        {
+            let mut state = self.lock();
+            state.check_busy()?;
+            let to = self.old_dir();
+            let renamed = disk.rename(&self.dir, &to);
+            renamed.map_err(|e| FileError::new("rename", &to, e))?;
+            self.forget_directory(&mut state);
+        }
+        // Only then may a state record say that the log is empty.
+        self.sync_root().await;
+        let mut state = self.lock();
+        state.check_busy()?;
+        let start = state.log_start;
+        Ok(self.apply_reset(&mut state, start)?)
+    }
+
+    async fn move_back(self: &Arc<Self>, extent: Extent) -> Result<(), LogError> {
+        let _alone = self.shared.housekeeper.checkpointing.lock().await;
+        {
+            let mut state = self.lock();
+            state.check_busy()?;
+            self.shared.remover.rename_for_deletion(&self.dir_name)?;
+            self.forget_directory(&mut state);
+        }
+        self.sync_root().await;
+        let (sender, done) = oneshot::channel();
+        let journaled = {
+            let mut state = self.lock();
+            state.check_busy()?;
+            state.recovery_point = extent.end;
+            state.covered = state.assigned;
+            let journaled = self.journal_state(&state);
+            if !self.enqueue_unnumbered(Record::State(journaled.clone()), Some(sender)) {
+                return Err(LogError::Closed);
+            }
+            journaled
+        };
+        done.await.map_err(|_| LogError::Closed)?;
+        // The journal now describes the old log, so a failure is left to the next start.
+        let renamed = {
+            let state = self.lock();
+            state.check_busy()?;
+            self.shared.env.disk.rename(&self.old_dir(), &self.dir)
+        };
+        if let Err(e) = renamed {
+            let error = FileError::new("rename", &self.old_dir(), e);
+            self.exit(&error.to_string()).await;
+        }
+        self.sync_root().await;
+        let log = Arc::clone(self);
+        match blocking(move || log.load(journaled)).await {
+            Ok(()) => Ok(()),
+            Err(_) if self.is_deleted() => Err(LogError::NotFound),
+            Err(reason) => self.exit(&reason).await,
+        }
+    }
+
+    /// Reads the directory as a start would, and goes on with that state.
+    fn load(self: &Arc<Self>, journaled: JournalState) -> Result<(), String> {
+        let mut traced = Traced::new(journaled.name.clone(), journaled.class);
+        traced.state = Some(journaled);
+        let loaded = Self::recover(
+            Arc::clone(&self.shared),
+            self.key.clone(),
+            &Found::new(&traced),
+            &|_| unreachable!("a log without operations reads nothing from the journal"),
+            &mut |_, _| Ok(()),
+        );
+        let loaded = loaded.map_err(|failed| match failed {
+            Failed::File(error) => error.to_string(),
+            Failed::Lost(loss) => format!("the old log of {} is corrupt: {loss}", self.dir_name),
+        })?;
+        let (mut state, mut empty) = (self.lock(), loaded.lock());
+        state.check_busy().map_err(|error| error.to_string())?;
+        std::mem::swap(&mut *state, &mut *empty);
+        state.created = true;
+        state.config = empty.config.clone();
+        state.configured_at = empty.configured_at;
+        state.assigned = empty.assigned;
+        state.covered = empty.covered;
+        state.journaled_covered = empty.journaled_covered;
+        state.uncovered = std::mem::take(&mut empty.uncovered);
+        state.listed_dirty = empty.listed_dirty;
+        state.generation = empty.generation + 1;
+        state.lowest_cut = Some(Offset::ZERO);
+        self.list_dirty(&mut state);
+        state.check_invariants();
+        // The file means nothing in this directory.
+        let _ = self.remove_if_there(FILE);
+        self.shared.cleaner.add_candidate(self.id(), self);
+        Ok(())
+    }
+
+    /// The directory has another name now, and an old log exists. Ends a compaction that is under way.
+    fn forget_directory(&self, state: &mut State) {
+        state.dir_made = false;
+        state.generation += 1;
+        state.lowest_cut = Some(Offset::ZERO);
+        state.cleaning = Cleaning {
+            has_old_log: true,
+            ..Cleaning::default()
+        };
+        while let Some(from) = state.findings.keys().next().copied() {
+            self.forget_finding(state, from);
+        }
+    }
+
+    fn read_extent(&self) -> Result<Option<Extent>, FileError> {
+        let path = self.old_dir().join(FILE);
+        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+            return Ok(None);
+        };
+        let bytes = read_up_to(&*file, 0, 128).map_err(|e| FileError::new("read", &path, e))?;
+        Ok(Extent::decode(&bytes))
+    }
+
+    fn old_name(&self) -> String {
+        old_name_of(&self.key.topic, self.id())
+    }
+
+    fn old_dir(&self) -> PathBuf {
+        self.shared.layout.partition(&self.old_name())
+    }
+
+    /// Syncs the names of the partitions' directories. A failure ends the process.
+    pub(super) async fn sync_root(&self) {
+        let root = &self.shared.layout.root;
+        if let Err(e) = self.shared.env.disk.sync_dir(root).await {
+            let error = FileError::new("sync", root, e);
+            self.exit(&error.to_string()).await;
+        }
+    }
+
+    async fn exit(&self, reason: &str) -> ! {
+        self.shared.env.exit.fatal(ExitCode::Storage, reason).await
+    }
+}
+
+impl State {
+    /// Fails if the log was deleted since the caller closed the gate.
+    fn check_busy(&self) -> Result<(), LogError> {
+        match self.gate {
+            Gate::Busy => Ok(()),
+            Gate::Open | Gate::Deleted | Gate::Offline => Err(LogError::NotFound),
+        }
+    }
+}
+
+/// Before logs are recovered: the partitions that have an old log. Empties what the journal says of
+/// those without a directory, and removes old logs whose deletion had begun.
+pub(crate) fn find_old_logs(
+    shared: &Shared,
+    partitions: &mut BTreeMap<LogId, Traced>,
+) -> Result<BTreeSet<LogId>, FileError> {
+    let (disk, root) = (&*shared.env.disk, &shared.layout.root);
+    let entries = disk.list(root);
+    let entries = entries.map_err(|e| FileError::new("list", root, e))?;
+    let exists = |path: PathBuf| {
+        let exists = disk.exists(&path);
+        exists.map_err(|e| FileError::new("check for", &path, e))
+    };
+    let mut names = BTreeSet::new();
+    for entry in entries {
+        if !entry.is_dir || !entry.name.ends_with(SUFFIX) {
+            continue;
+        }
+        if exists(root.join(&entry.name).join(FILE))? {
+            names.insert(entry.name);
+        } else if let Err(error) = shared.remover.rename_aside(&entry.name, "-delete")
+            && !error.is_out_of_space()
+        {
+            return Err(error);
+        }
+    }
+    let mut found = BTreeSet::new();
+    for (id, traced) in partitions {
+        if names.is_empty() || !names.remove(&old_name_of(&traced.name, *id)) {
+            continue;
+        }
+        found.insert(*id);
+        if !exists(root.join(dir_name_of(&traced.name, id.partition)))? {
+            *traced = Traced::new(traced.name.clone(), traced.class);
+        }
+    }
+    // A later replica of the partition must not take one of these for its own.
+    for name in names {
+        keep_as_stray(shared, &name)?;
+    }
+    Ok(found)
+}
+
+fn keep_as_stray(shared: &Shared, name: &str) -> Result<(), FileError> {
+    if let Some(renamed) = shared.remover.rename_aside(name, "-stray")? {
+        tracing::warn!(
+            event = "old_log_set_aside",
+            renamed,
+            "keeping the old log of an unfinished rebuild as a stray directory"
+        );
+    }
+    Ok(())
+}
+
+fn old_name_of(topic: &TopicName, id: LogId) -> String {
+    let topic: String = topic.as_str().chars().take(TOPIC_BYTES_MAX).collect();
+    format!("{topic}-{}.{}{SUFFIX}", id.partition, id.topic_id)
+}
+
+impl Extent {
+    fn encode(self) -> String {
+        let (start, end) = (self.log_start, self.end);
+        let segment = end.segment.unwrap_or(end.offset);
+        let text = format!("0\n{start} {} {segment} {}\n", end.offset, end.position);
+        format!("{text}{:08x}\n", checksum(text.as_bytes()))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut words = std::str::from_utf8(bytes).ok()?.lines().nth(1)?.split(' ');
+        let mut offset = || words.next()?.parse().ok().map(Offset::new);
+        let (log_start, offset, segment) = (offset()?, offset()?, offset()?);
+        let end = RecoveryPoint {
+            offset,
+            segment: Some(segment),
+            position: words.next()?.parse().ok()?,
+        };
+        let extent = Self { log_start, end };
+        (extent.encode().as_bytes() == bytes).then_some(extent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_sample_is_read_and_a_changed_digit_is_detected() {
+        let stored = "0\n3 120 100 4096\n6496dcb5\n";
+        let extent = Extent {
+            log_start: Offset::new(3),
+            end: RecoveryPoint {
+                offset: Offset::new(120),
+                segment: Some(Offset::new(100)),
+                position: 4096,
+            },
+        };
+        assert_eq!(Extent::decode(stored.as_bytes()), Some(extent));
+        let changed = stored.replace("4096", "4095");
+        assert_eq!(Extent::decode(changed.as_bytes()), None);
+    }
+}

@@ -1,0 +1,264 @@
+//! Logs with other replicas: which tombstones and markers compaction keeps, and the old log of a rebuild.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::Rng;
+use chronik_io::fs::Disk;
+use chronik_log::{
+    ControlRecord, LogConfig, LogManager, PartitionLog, ReplicaStanding, StableOffsets,
+};
+use chronik_protocol::{BatchBuilder, BatchIter, Codec, ProducerStamp};
+use chronik_types::{Durability, Offset, Timestamp};
+
+use crate::compact::{Records, by_hand, clean, compacted, fill, keyed, records_of};
+use crate::support::*;
+
+const CLASSES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
+
+#[derive(Debug)]
+struct Replicated;
+
+impl StableOffsets for Replicated {
+    fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        Some(log.offsets().log_end)
+    }
+
+    fn standing(&self, _: &PartitionLog) -> ReplicaStanding {
+        ReplicaStanding::CaughtUp
+    }
+}
+
+fn config(delete_retention_ms: u64) -> LogConfig {
+    LogConfig {
+        delete_retention_ms,
+        ..compacted()
+    }
+}
+
+fn log_of(manager: &LogManager) -> Arc<PartitionLog> {
+    let key = key("t", 0);
+    manager.get(key.topic_id, key.partition).unwrap()
+}
+
+fn put(log: &Arc<PartitionLog>, key: &str, value: Option<&str>) {
+    let record = (key.to_owned(), value.map(str::to_owned));
+    append(log, keyed(Codec::None, None, &[record])).unwrap();
+}
+
+/// Closes the active segment, and compacts everything before the new one.
+async fn roll_and_clean(manager: &LogManager, log: &Arc<PartitionLog>) {
+    for _ in 0..2 {
+        put(log, "filler", Some(&"x".repeat(3000)));
+    }
+    manager.checkpoint().await.unwrap();
+    clean(manager).await.unwrap();
+}
+
+fn values_of(log: &PartitionLog, key: &str) -> Vec<Option<String>> {
+    let records = records_of(&read_all(log)).into_values();
+    let of_key = records.filter(|record| record.0 == key);
+    of_key.map(|record| record.1).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_tombstone_stays_until_the_removal_offset_has_passed_it() {
+    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let (manager, _) = world.open_with(by_hand()).await;
+    manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
+    let log = manager.create(key("t", 0), CLASSES[0], config(0)).unwrap();
+    put(&log, "deleted", Some("value"));
+    put(&log, "deleted", None);
+    for offset in [0, 0, 1] {
+        log.raise_removal_offset(Offset::new(offset));
+        roll_and_clean(&manager, &log).await;
+        assert_eq!(values_of(&log, "deleted"), [None]);
+    }
+    assert_eq!(clean(&manager).await, None);
+
+    assert!(log.raise_removal_offset(Offset::new(i64::MAX)));
+    let offsets = log.cleanup_offsets();
+    assert_eq!(offsets.removal, log.compaction().cleaned_offset);
+    assert!(clean(&manager).await.is_some(), "without further writes");
+    assert_eq!(values_of(&log, "deleted"), []);
+    assert_eq!(clean(&manager).await, None);
+
+    manager.abort().await;
+    world.disk.crash_losing_unsynced();
+    let (manager, _) = world.open_with(by_hand()).await;
+    assert_eq!(log_of(&manager).cleanup_offsets(), offsets);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_expires_on_an_idle_log_after_a_restart() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open_with(by_hand()).await;
+    let log = manager.create(key("t", 0), CLASSES[0], config(60_000));
+    let log = log.unwrap();
+    put(&log, "deleted", None);
+    roll_and_clean(&manager, &log).await;
+    manager.close().await.unwrap();
+
+    let (manager, _) = world.open().await;
+    let log = log_of(&manager);
+    log.set_config(config(60_000));
+    for (seconds, left) in [(30, 1), (90, 0)] {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(values_of(&log, "deleted").len(), left);
+    }
+}
+
+/// Replicates a committed transaction with one record.
+fn commit(log: &Arc<PartitionLog>, key: &str) {
+    let marker: (&[u8], &[u8]) = (&[0, 0, 0, 1], &[0; 6]);
+    for (base_sequence, (key, value)) in [(0, (key.as_bytes(), &b"value"[..])), (-1, marker)] {
+        let mut builder = BatchBuilder::new(Codec::None)
+            .base_offset(log.offsets().log_end.get())
+            .producer(ProducerStamp {
+                producer_id: 7,
+                producer_epoch: i16::try_from(log.offsets().log_end.get() / 2).unwrap(),
+                base_sequence,
+            })
+            .transactional();
+        if base_sequence < 0 {
+            builder = builder.control();
+        }
+        let now = 1_700_000_000_000;
+        builder.push(now, Some(key), Some(value), &[]).unwrap();
+        let batch = builder.build().unwrap();
+        let batch = placed(batch[..].into(), log.offsets().log_end.get(), 0);
+        let appended = log.append_as_follower(Timestamp::from_millis(now), batch);
+        appended.unwrap();
+    }
+}
+
+fn markers(log: &PartitionLog) -> usize {
+    let bytes = read_all(log);
+    let batches = BatchIter::new(&bytes).map(Result::unwrap);
+    let control = batches.filter(|(_, header)| header.is_control());
+    let markers = control.filter_map(|(at, h)| ControlRecord::of_batch(&bytes[at..at + h.size()]));
+    markers.count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
+    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let (manager, _) = world.open_with(by_hand()).await;
+    manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
+    let log = manager.create(key("t", 0), CLASSES[0], config(0)).unwrap();
+    commit(&log, "superseded");
+    commit(&log, "kept");
+    roll_and_clean(&manager, &log).await;
+    // The others have compacted past the marker, but not past the record that supersedes its data.
+    log.raise_removal_offset(log.offsets().log_end);
+    put(&log, "superseded", Some("later"));
+    for _ in 0..5 {
+        roll_and_clean(&manager, &log).await;
+    }
+    assert_eq!(values_of(&log, "superseded"), [Some("later".to_owned())]);
+    assert_eq!(markers(&log), 2);
+    for _ in 0..5 {
+        log.raise_removal_offset(log.offsets().log_end);
+        roll_and_clean(&manager, &log).await;
+    }
+    assert_eq!(markers(&log), 1);
+}
+
+/// A world whose log was compacted once, and the records of that log.
+async fn stale_log(class: Durability) -> (SimWorld, Records) {
+    let world = SimWorld::new();
+    let (manager, _) = world.open_with(by_hand()).await;
+    let log = manager.create(key("t", 0), class, compacted()).unwrap();
+    fill(&log, 40, &mut Records::new());
+    manager.checkpoint().await.unwrap();
+    clean(&manager).await.unwrap();
+    let records = records_of(&read_all(&log));
+    manager.close().await.unwrap();
+    (world, records)
+}
+
+/// Begins a rebuild and replicates one record. Then it finishes the rebuild or gives it up.
+async fn rebuild(log: &Arc<PartitionLog>, finishes: bool) -> Option<()> {
+    log.begin_rebuild().await.ok()?;
+    log.set_removal_offset(Offset::new(500)).await.ok()?;
+    let record = ("new".to_owned(), None);
+    append(log, keyed(Codec::None, None, &[record])).ok()?;
+    log.flush_to_disk().await.ok()?;
+    match finishes {
+        true => log.finish_rebuild().await.ok(),
+        false => log.restore_old_log().await.ok().map(drop),
+    }
+}
+
+fn stale_directories(world: &SimWorld) -> usize {
+    let entries = world.disk.list(Path::new(DIR)).unwrap();
+    let stale = entries.iter().filter(|e| e.name.ends_with("-stale"));
+    stale.count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_at_any_step_of_a_rebuild_leaves_the_old_log_or_the_complete_new_one() {
+    for (class, finishes) in CLASSES.into_iter().flat_map(|c| [(c, false), (c, true)]) {
+        let (before, old) = stale_log(class).await;
+        let new = Records::from([(0, ("new".to_owned(), None))]);
+        for operations in 0.. {
+            let world = before.copy().await;
+            let (manager, _) = world.open_with(by_hand()).await;
+            let log = log_of(&manager);
+            world.disk.crash_after_ops(operations);
+            let has_ended = tokio::select! {
+                ended = rebuild(&log, finishes) => ended.is_some(),
+                () = world.disk.stopped() => false,
+            };
+            assert!(has_ended || world.disk.is_stopped());
+            manager.abort().await;
+            world.disk.crash(&Rng::seeded(operations));
+
+            let case = format!("{class}, finishes: {finishes}, {operations} operations");
+            let (manager, report) = world.open_with(by_hand()).await;
+            assert_eq!(report.offline, [], "{case}");
+            let log = log_of(&manager);
+            let is_restored = log.restore_old_log().await.unwrap();
+            assert!(!(has_ended && is_restored), "{case}");
+            let found = records_of(&read_all(&log));
+            let is_new = found == new && log.cleanup_offsets().removal == Offset::new(500);
+            match (finishes, has_ended) {
+                (true, true) => assert!(is_new, "{case}"),
+                (true, false) => assert!(is_new || found == old, "{case}"),
+                (false, _) => assert_eq!(found, old, "{case}"),
+            }
+            assert_eq!(stale_directories(&world), 0, "{case}");
+            manager.abort().await;
+            if has_ended {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_log_takes_writes_and_a_deleted_one_leaves_no_old_log() {
+    let (world, mut records) = stale_log(CLASSES[0]).await;
+    let (manager, _) = world.open_with(by_hand()).await;
+    let log = log_of(&manager);
+    let offsets = log.cleanup_offsets();
+    log.begin_rebuild().await.unwrap();
+    put(&log, "partial", None);
+    // The second attempt must not take the partial copy for the old log.
+    rebuild(&log, false).await.unwrap();
+    assert_eq!(log.cleanup_offsets(), offsets);
+    fill(&log, 10, &mut records);
+    manager.flush().await;
+    manager.abort().await;
+    world.disk.crash_losing_unsynced();
+
+    let (manager, _) = world.open_with(by_hand()).await;
+    let log = log_of(&manager);
+    assert_eq!(records_of(&read_all(&log)), records);
+    log.begin_rebuild().await.unwrap();
+    assert_eq!(stale_directories(&world), 1);
+    let key = key("t", 0);
+    manager.delete(key.topic_id, key.partition).await.unwrap();
+    assert_eq!(stale_directories(&world), 0);
+}

@@ -1,0 +1,185 @@
+//! What replicas of a compacted partition exchange, so that none misses a tombstone or a transaction
+//! marker (decision 0032).
+//!
+//! ```text
+//! follower ── CleanupReport: how far it has compacted ──► leader: the minimum is the removal offset
+//! follower ◄── CleanupNotice, with every response ─────── leader
+//!    └─► continue, adopt the offset (an empty log), or rebuild (a stale log)
+//! ```
+//!
+//! The follower checks each notice before it appends the records that came with it. Safety rests on that
+//! check alone; the leader waits for its followers so that the check rarely fails. Keeps I8 and I11.
+//! Absent: compaction and the old log (`chronik-log`).
+
+use chronik_types::Offset;
+use chronik_variants::BrokenVariant;
+
+/// How far one log is compacted. Both offsets are exclusive, and `removal` is at most `cleaned`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Compacted {
+    /// Below it the log has no record that a tombstone or marker there applies to.
+    pub cleaned: Offset,
+    /// Below it the log may lack tombstones and markers.
+    pub removal: Offset,
+}
+
+impl Compacted {
+    /// Whether batches of the two logs from `start` on may be mixed: neither has a record whose
+    /// tombstone or marker the other may lack.
+    #[must_use]
+    pub fn may_mix(self, other: Self, start: Offset) -> bool {
+        let is_safe = |a: Self, b: Self| b.removal <= a.cleaned.max(start);
+        is_safe(self, other) && is_safe(other, self)
+    }
+}
+
+/// What a follower reports with its offsets. The default is that of a log that was never compacted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CleanupReport {
+    /// See [`Compacted::cleaned`].
+    pub cleaned: Offset,
+    /// It still has its old log, which it would lead with. It must not join the ISR.
+    pub is_rebuilding: bool,
+}
+
+/// What a leader sends with its records. It is taken after they were read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CleanupNotice {
+    /// The leader's log.
+    pub leader: Compacted,
+    /// A log that reaches this offset has everything that is committed.
+    pub join_offset: Offset,
+    /// The follower is outside the ISR and the ELR, and by its last report may not join.
+    pub is_stale: bool,
+}
+
+/// What a follower does before it appends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub enum CleanupStep {
+    /// Raise the removal offset to the leader's, as far as this log is compacted, and append.
+    Continue,
+    /// The log is empty: store the leader's removal offset, then fetch again.
+    Adopt,
+    /// Keep the log as the old one, and replicate the partition again from its start.
+    Rebuild,
+}
+
+impl CleanupNotice {
+    /// The step for a follower whose log has these `offsets`.
+    pub fn step(&self, own: Compacted, offsets: std::ops::Range<Offset>) -> CleanupStep {
+        let leader = self.leader;
+        if offsets.is_empty() {
+            return match own.removal == leader.removal {
+                true => CleanupStep::Continue,
+                false => CleanupStep::Adopt,
+            };
+        }
+        // A stale log that has all its tombstones is rebuilt too: it could not be repaired from others.
+        let from = match self.is_stale {
+            true if own.cleaned < leader.removal => Offset::ZERO,
+            _ => offsets.end,
+        };
+        if own.may_mix(leader, from) {
+            CleanupStep::Continue
+        } else if BrokenVariant::StaleReplicaNotRebuilt.is_active() {
+            match own.removal == leader.removal {
+                true => CleanupStep::Continue,
+                false => CleanupStep::Adopt,
+            }
+        } else {
+            CleanupStep::Rebuild
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CleanupStep::{Adopt, Continue, Rebuild};
+    use super::*;
+
+    fn compacted((cleaned, removal): (i64, i64)) -> Compacted {
+        Compacted {
+            cleaned: Offset::new(cleaned),
+            removal: Offset::new(removal),
+        }
+    }
+
+    #[test]
+    fn a_follower_is_rebuilt_only_if_its_log_and_the_leaders_cannot_be_joined() {
+        for (case, own, log_end, leader, is_stale, step) in [
+            (
+                "compacted far enough",
+                (60, 0),
+                70,
+                (90, 50),
+                false,
+                Continue,
+            ),
+            (
+                "ends below a removal",
+                (10, 0),
+                40,
+                (90, 50),
+                false,
+                Rebuild,
+            ),
+            ("in sync", (10, 0), 95, (90, 50), false, Continue),
+            ("given up", (10, 0), 95, (90, 50), true, Rebuild),
+            ("has compacted since", (50, 0), 95, (90, 50), true, Continue),
+            ("empty", (0, 0), 0, (90, 50), true, Adopt),
+            (
+                "empty, with a higher offset",
+                (50, 50),
+                0,
+                (0, 0),
+                false,
+                Adopt,
+            ),
+            ("empty, has adopted", (50, 50), 0, (90, 50), false, Continue),
+            ("a partial copy", (50, 50), 20, (90, 50), false, Continue),
+            (
+                "a partial copy, overtaken",
+                (50, 50),
+                20,
+                (90, 80),
+                false,
+                Rebuild,
+            ),
+            (
+                "a less compacted source",
+                (50, 50),
+                20,
+                (30, 30),
+                false,
+                Rebuild,
+            ),
+            (
+                "has passed the gaps",
+                (50, 50),
+                55,
+                (30, 30),
+                false,
+                Continue,
+            ),
+        ] {
+            let notice = CleanupNotice {
+                leader: compacted(leader),
+                join_offset: Offset::new(100),
+                is_stale,
+            };
+            let offsets = Offset::ZERO..Offset::new(log_end);
+            assert_eq!(notice.step(compacted(own), offsets), step, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_range_below_a_removal_is_not_mixed_with_a_less_compacted_log() {
+        let (ahead, behind) = (compacted((90, 50)), compacted((10, 0)));
+        for (start, may) in [(0, false), (49, false), (50, true)] {
+            assert_eq!(ahead.may_mix(behind, Offset::new(start)), may);
+            assert_eq!(behind.may_mix(ahead, Offset::new(start)), may);
+        }
+        assert!(ahead.may_mix(compacted((50, 0)), Offset::ZERO));
+    }
+}

@@ -1,0 +1,248 @@
+//! A partition's part in removing tombstones and markers safely, and the rebuild of a stale replica
+//! (decision 0032).
+//!
+//! Keeps I8 and I11. Absent: the rules (`chronik-replication`) and the files (`chronik-log`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_log::{LogError, ReplicaStanding};
+use chronik_replication::{Absences, CleanupNotice, CleanupReport, CleanupStep, Compacted};
+use chronik_types::{NodeId, Offset};
+
+use super::{AfterFetch, Partition, PartitionError, Role, State};
+
+/// Before a step that has failed, as on a full disk, is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// What a partition keeps for this module.
+#[derive(Default)]
+pub(super) struct Cleanup {
+    /// As of the last review.
+    reported: CleanupReport,
+    /// On the leader: whether a follower outside the ISR holds the removal offset back.
+    is_held: bool,
+    /// On the leader: the removal offset of which the followers were last notified.
+    announced: Offset,
+    /// How often this process has begun to replace the log's records.
+    pub(super) rebuilds: u64,
+}
+
+/// A change of the log during which the follower does not fetch.
+#[derive(Clone, Copy)]
+pub(super) enum RebuildStep {
+    Adopt(Offset),
+    Begin,
+    Finish,
+}
+
+impl Partition {
+    /// How far this replica is compacted.
+    pub(crate) fn compacted(&self) -> Compacted {
+        let offsets = self.log.cleanup_offsets();
+        Compacted {
+            cleaned: offsets.cleaned,
+            removal: offsets.removal,
+        }
+    }
+
+    /// Whether this replica still has the old log of a rebuild.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.log.cleanup_offsets().has_old_log
+    }
+
+    /// Changes whenever records that were read from this replica may have been replaced.
+    pub(crate) fn rebuilds(&self) -> u64 {
+        self.lock().cleanup.rebuilds
+    }
+
+    /// Whether this node leads, and keeps tombstones and markers for a follower outside the ISR.
+    pub(crate) fn is_removal_held(&self) -> bool {
+        let mut state = self.lock();
+        state.leader().is_ok() && state.cleanup.is_held
+    }
+
+    pub(in crate::replica) fn standing(&self) -> ReplicaStanding {
+        match &self.lock().role {
+            Role::Leader(leader) if leader.is_sole() => ReplicaStanding::Sole,
+            Role::Leader(_) => ReplicaStanding::CaughtUp,
+            Role::Follower { follower, .. } if follower.is_caught_up() => ReplicaStanding::CaughtUp,
+            Role::Follower { .. } | Role::Elsewhere(_) | Role::Gone => ReplicaStanding::Behind,
+        }
+    }
+
+    /// What this follower reports to its leader.
+    pub(in crate::replica) fn cleanup_report(&self) -> CleanupReport {
+        if !self.replication.coordinates_cleanup() {
+            return CleanupReport::default();
+        }
+        let offsets = self.log.cleanup_offsets();
+        CleanupReport {
+            cleaned: offsets.cleaned,
+            is_rebuilding: offsets.has_old_log,
+        }
+    }
+
+    /// On the leader: what goes with records that were read before this call.
+    pub(in crate::replica) fn cleanup_notice(
+        &self,
+        follower: NodeId,
+    ) -> Result<Option<CleanupNotice>, PartitionError> {
+        if !self.replication.coordinates_cleanup() {
+            return Ok(None);
+        }
+        let mut state = self.lock();
+        Ok(state.leader()?.cleanup_notice(follower, self.compacted()))
+    }
+
+    /// On the leader: how far a follower must have compacted to join the ISR.
+    pub(super) fn removal_offset_to_join(&self) -> Offset {
+        match self.replication.coordinates_cleanup() {
+            true => self.compacted().removal,
+            false => Offset::ZERO,
+        }
+    }
+
+    /// A leader raises the removal offset, and a follower reports what it has compacted since. The
+    /// caller does so at intervals.
+    pub(crate) fn review_cleanup(&self, absences: Absences<'_>) {
+        if !self.replication.coordinates_cleanup() {
+            return;
+        }
+        let mut state = self.lock();
+        let report = self.cleanup_report();
+        let has_changed = std::mem::replace(&mut state.cleanup.reported, report) != report;
+        if let Some(source) = state.source.as_ref().filter(|_| has_changed) {
+            source.dirty.mark(self.key());
+        }
+        let Ok(leader) = state.leader() else { return };
+        let now = self.replication.clock.now();
+        let review = leader.review_removal(now, report.cleaned, absences);
+        self.log.raise_removal_offset(review.offset);
+        let removal = self.compacted().removal;
+        leader.set_removal_offset(removal);
+        state.cleanup.is_held = review.is_held;
+        for node in review.given_up {
+            tracing::warn!(event = "replica_absent_too_long", partition = %self.name(), %node, "a replica has been absent for longer than chronik.replica.absence.max.ms; tombstones and markers are no longer kept for it, and it will be rebuilt when it returns");
+        }
+        if std::mem::replace(&mut state.cleanup.announced, removal) != removal {
+            for handle in &state.followers {
+                handle.offset_updates.mark(handle.index);
+            }
+        }
+    }
+
+    /// On the follower, before the records of a response are appended: the step that must come first.
+    pub(super) fn step_before(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
+        // The leader's metadata may be ahead of this node's.
+        self.replication.enable_cleanup();
+        let offsets = self.log.offsets();
+        match notice.step(self.compacted(), offsets.log_start..offsets.log_end) {
+            CleanupStep::Continue => {
+                self.log.raise_removal_offset(notice.leader.removal);
+                None
+            }
+            CleanupStep::Adopt => Some(RebuildStep::Adopt(notice.leader.removal)),
+            CleanupStep::Rebuild => Some(RebuildStep::Begin),
+        }
+    }
+
+    /// On the follower: whether the new log of a rebuild has everything that is committed.
+    pub(super) fn has_caught_up(&self, notice: &CleanupNotice) -> bool {
+        self.is_rebuilding() && self.log.offsets().log_end >= notice.join_offset
+    }
+
+    /// Whether a truncation would remove records in favour of which others were compacted away.
+    pub(super) fn is_compacted_beyond(&self, to: Offset) -> bool {
+        self.replication.coordinates_cleanup() && to < self.compacted().cleaned
+    }
+
+    /// Starts a step on a task of its own. The follower fetches again when that has ended.
+    pub(super) fn start_step(
+        self: &Arc<Self>,
+        state: &mut State,
+        leader: NodeId,
+        step: RebuildStep,
+    ) -> AfterFetch {
+        let Some(follower) = state.follower_of_mut(leader) else {
+            return AfterFetch::Changing;
+        };
+        // Under the partition's lock: a change of roles waits for the guard.
+        let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
+            return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
+        };
+        let epoch = follower.leader_epoch();
+        follower.begin_change();
+        if let RebuildStep::Begin = step {
+            follower.forget_committed(self.log.offsets().log_start);
+            state.cleanup.rebuilds += 1;
+        }
+        let partition = Arc::clone(self);
+        chronik_io::task::spawn(async move {
+            let done = partition.run_step(step).await;
+            drop(guard);
+            if let Err(error) = done {
+                if !matches!(
+                    error,
+                    LogError::Busy | LogError::NotFound | LogError::Closed
+                ) {
+                    tracing::warn!(event = "rebuild_put_off", partition = %partition.name(), %error, "cannot change the replica's files; retrying");
+                }
+                let clock = &partition.replication.clock;
+                clock.sleep_until(clock.now() + RETRY).await;
+            }
+            let current = partition.current_leader();
+            if current.is_some_and(|current| current.epoch == epoch) {
+                partition.on_changed(leader, Ok(())).await;
+            }
+        });
+        AfterFetch::Changing
+    }
+
+    async fn run_step(&self, step: RebuildStep) -> Result<(), LogError> {
+        let log_end = self.log.offsets().log_end;
+        match step {
+            RebuildStep::Adopt(offset) => self.log.set_removal_offset(offset).await?,
+            RebuildStep::Begin => {
+                self.log.begin_rebuild().await?;
+                tracing::warn!(event = "replica_rebuilding", partition = %self.name(), %log_end, "compaction has removed records that this replica needs to follow the leader; replicating the partition again, and keeping the old log until that is done");
+            }
+            RebuildStep::Finish => {
+                if !self.log.flush_to_disk().await? {
+                    return Err(LogError::Busy);
+                }
+                self.log.finish_rebuild().await?;
+                tracing::info!(event = "replica_rebuilt", partition = %self.name(), %log_end, "the rebuilt replica has caught up; deleting its old log");
+            }
+        }
+        Ok(())
+    }
+
+    /// Called between [`Self::settle`] and [`Self::lead`]. A replica that is being rebuilt is elected only
+    /// uncleanly, and then leads with its old log, because a partial copy lacks keys. Returns whether the
+    /// replica may lead.
+    pub(crate) async fn prepare_to_lead(&self) -> bool {
+        if self.is_rebuilding() && !self.log.is_offline() {
+            let _alone = self.changing.lock().await;
+            match self.log.restore_old_log().await {
+                Ok(false) => {}
+                Ok(true) => {
+                    let mut state = self.lock();
+                    state.committed = Offset::ZERO;
+                    state.cleanup.rebuilds += 1;
+                    tracing::warn!(event = "old_log_restored", partition = %self.name(), log_end = %self.log.offsets().log_end, "this replica was elected before its rebuild had ended; it leads with its old log");
+                }
+                Err(error) => {
+                    tracing::error!(event = "old_log_not_restored", partition = %self.name(), %error, "cannot restore the old log, so the partition is not served; remove the cause and restart this node");
+                    return false;
+                }
+            }
+        }
+        let log_end = self.log.offsets().log_end;
+        if self.compacted().removal > log_end {
+            // A partial copy gets new records below the offset. If this fails, followers are rebuilt.
+            let _ = self.log.set_removal_offset(log_end).await;
+        }
+        true
+    }
+}

@@ -1,0 +1,132 @@
+//! Lets every partition review its removal offset at intervals (decision 0032), and keeps the times since
+//! which brokers are down.
+//!
+//! Those times are in the file `brokers-down`, so that restarts and leader changes do not prolong the wait
+//! for an absent replica. It is never synced: a wrong time only shortens or prolongs that wait.
+//!
+//! ```text
+//! 1                                    the format's version
+//! <node> <broker epoch> <time in ms>   one line for each broker that is fenced
+//! ```
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::fs::{Disk, OpenMode, read_up_to};
+use chronik_io::task;
+use chronik_replication::Absences;
+use chronik_settings::broker::BrokerSettings;
+use chronik_types::{BrokerEpoch, CollectBTree, NodeId};
+use tokio::task::coop::consume_budget;
+
+use crate::broker::Broker;
+
+const FILE: &str = "brokers-down";
+const FILE_BYTES_MAX: usize = 1 << 20;
+/// The interval is `log.cleaner.backoff.ms`, within these bounds.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const INTERVAL_MAX: Duration = Duration::from_secs(15);
+
+/// Since when each broker has been down in a broker epoch, by the wall clock in ms.
+type DownSince = BTreeMap<(NodeId, BrokerEpoch), i64>;
+
+/// Runs until it is aborted.
+pub(crate) async fn run(node: Arc<Broker>) {
+    let path = node.config.data_dir.join(FILE);
+    let (disk, file) = (Arc::clone(&node.env.disk), path.clone());
+    let mut down = task::blocking(move || read(&*disk, &file).unwrap_or_default()).await;
+    loop {
+        let backoff = node.replicas.logs().upkeep().cleaner_backoff;
+        tokio::time::sleep(backoff.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+        let image = node.image();
+        // Until it has this process, the image may be of the past.
+        if node.replicas.broker_epoch(&image).is_none() {
+            continue;
+        }
+        let now = node.env.clock.wall().as_millis();
+        let fenced = image.brokers().filter(|broker| !broker.is_active());
+        let current = still_down(&down, fenced.map(|b| (b.node, b.broker_epoch)), now);
+        if current != down {
+            down = current;
+            let (disk, file, text) = (Arc::clone(&node.env.disk), path.clone(), format(&down));
+            if let Err(error) = task::blocking(move || write(&*disk, &file, text)).await {
+                tracing::debug!(path = %path.display(), %error, "cannot store since when brokers are down");
+            }
+        }
+        let (image, config) = (&*image, &*node.config);
+        let limit = BrokerSettings { image, config }.replica_absence_max();
+        let down_for = |other: NodeId| {
+            let since = down.iter().find(|((id, _), _)| *id == other);
+            let millis = since.map_or(0, |(_, since)| now.saturating_sub(*since));
+            Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+        };
+        for partition in node.replicas.all() {
+            consume_budget().await;
+            partition.review_cleanup(Absences {
+                limit,
+                down_for: &down_for,
+            });
+        }
+    }
+}
+
+fn still_down(
+    before: &DownSince,
+    fenced: impl Iterator<Item = (NodeId, BrokerEpoch)>,
+    now: i64,
+) -> DownSince {
+    let since = |broker| before.get(&broker).map_or(now, |since| now.min(*since));
+    fenced.map(|broker| (broker, since(broker))).collect_btree()
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> Option<DownSince> {
+    let file = disk.open(path, OpenMode::Read).ok()?;
+    let len = usize::try_from(file.len().ok()?).ok()?;
+    parse(&read_up_to(&*file, 0, len.min(FILE_BYTES_MAX)).ok()?)
+}
+
+fn write(disk: &dyn Disk, path: &Path, text: String) -> std::io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let file = disk.open(&temporary, OpenMode::CreateOrOpen)?;
+    file.set_len(0)?;
+    file.write_at(&[Bytes::from(text)], 0)?;
+    disk.rename(&temporary, path)
+}
+
+fn format(down: &DownSince) -> String {
+    let mut text = "1\n".to_owned();
+    for ((node, epoch), since) in down {
+        text += &format!("{node} {} {since}\n", epoch.get());
+    }
+    text
+}
+
+fn parse(bytes: &[u8]) -> Option<DownSince> {
+    let text = std::str::from_utf8(bytes).ok()?.strip_prefix("1\n")?;
+    let line = |line: &str| {
+        let mut words = line.strip_suffix('\n')?.split(' ');
+        let node = NodeId::new(words.next()?.parse().ok()?);
+        let epoch = BrokerEpoch::new(words.next()?.parse().ok()?);
+        Some(((node, epoch), words.next()?.parse().ok()?))
+    };
+    text.split_inclusive('\n').map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_time_counts_until_the_broker_has_returned() {
+        let stored = "1\n2 7 1000\n3 8 2000\n4 9 3000\n";
+        let down = parse(stored.as_bytes()).unwrap();
+        assert_eq!(format(&down), stored);
+        assert_eq!(parse(&stored.as_bytes()[..stored.len() - 2]), None);
+        let fenced = [(2, 7), (3, 11)].map(|(id, at)| (NodeId::new(id), BrokerEpoch::new(at)));
+        let down = still_down(&down, fenced.into_iter(), 5000);
+        assert_eq!(format(&down), "1\n2 7 1000\n3 11 5000\n");
+    }
+}
