@@ -11,6 +11,7 @@ mod keyed;
 mod members;
 mod operator;
 mod restless;
+mod table;
 mod transactions;
 mod upkeep;
 
@@ -36,6 +37,7 @@ pub(crate) use self::auto_create::Made;
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;
 pub(crate) use self::restless::{RESTLESS, Restless};
+pub(crate) use self::table::{Outcomes, Table};
 pub(crate) use self::transactions::{TRANSACTIONAL_ID_PREFIX, TransactionClients};
 pub(crate) use self::upkeep::Upkeep;
 use crate::operation::Operations;

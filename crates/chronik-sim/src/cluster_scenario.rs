@@ -13,6 +13,7 @@
 //! stays on every replica).
 //! Absent: a process that stands still while its own clock goes on; here its timers end in time.
 
+pub mod absences;
 mod blows;
 mod compacted;
 pub(crate) mod completion;

@@ -3,7 +3,8 @@
 //! A run follows from its seed alone: hosts, network and time are turmoil's, disks are simulated,
 //! and every random number comes from the seed. [`node_scenario`] is one node and its clients,
 //! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
-//! [`cluster_scenario::transactions`] a cluster with transactional clients. [`steered`] nodes do
+//! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
+//! [`cluster_scenario::absences`] go on while a node stays away. [`steered`] nodes do
 //! what a test says. Absent: threads, sendfile, HTTP and TLS.
 
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]

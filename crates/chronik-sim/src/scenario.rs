@@ -14,6 +14,8 @@ pub enum Scenario {
     Cluster,
     /// [`cluster_scenario::transactions`]
     Transactions,
+    /// [`cluster_scenario::absences`]
+    Absences,
 }
 
 impl Scenario {
@@ -24,6 +26,7 @@ impl Scenario {
             Self::Node => "node",
             Self::Cluster => "cluster",
             Self::Transactions => "transactions",
+            Self::Absences => "absences",
         }
     }
 
@@ -34,6 +37,7 @@ impl Scenario {
             Self::Node => node_scenario::run(seed, Variant::Honest, level),
             Self::Cluster => cluster_scenario::run(seed, only, level),
             Self::Transactions => cluster_scenario::transactions::run(seed, only, level),
+            Self::Absences => cluster_scenario::absences::run(seed, only, level),
         }
     }
 }

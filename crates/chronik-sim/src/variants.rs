@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Cluster, Node, Transactions};
+use crate::Scenario::{Absences, Cluster, Node, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -62,6 +62,9 @@ pub const CASES: &[Case] = &[
     case("stale-end-txn-accepted", BrokenVariant::StaleEndTxnAccepted, Transactions, 20),
     case("no-transaction-timeout", BrokenVariant::NoTransactionTimeout, Transactions, 40),
     case("open-transactions-lost", BrokenVariant::OpenTransactionsLost, Transactions, 20),
+    case("tombstones-removed-early", BrokenVariant::TombstonesRemovedEarly, Absences, 20),
+    case("markers-removed-early", BrokenVariant::MarkersRemovedEarly, Absences, 20),
+    case("stale-replica-not-rebuilt", BrokenVariant::StaleReplicaNotRebuilt, Absences, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -1,6 +1,6 @@
 //! What must be true of all nodes at every moment, looked at after each step.
 //!
-//! I2: a replica's high watermark never goes back within a leader epoch. I3: a leader epoch of a
+//! I2: a replica's high watermark never goes back within a leader epoch, unless it is rebuilt. I3: a leader epoch of a
 //! partition has one leader, in one life. I4: nodes that have applied the same entry show the same
 //! image, and none goes back. I6: who is in sync has on stable storage what its leader calls committed.
 //! Below level 2 of `chronik.version`, an image holds nothing that level 1 cannot read.
@@ -25,7 +25,8 @@ type Partition = (TopicId, PartitionId);
 #[derive(Default)]
 pub(crate) struct Watch {
     leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Life>>,
-    high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset)>,
+    /// With the replica's number of rebuilds.
+    high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset, u64)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
     /// The newest image that any node has begun to carry out. A node deletes a replica before it
     /// shows the entry that moved it.
@@ -178,10 +179,10 @@ impl Watch {
         let Some(now) = replica.status else { return };
         let key = replica.log.key();
         let partition = (key.topic_id, key.partition);
-        let now_at = (now.leader_epoch, now.high_watermark);
+        let now_at = (now.leader_epoch, now.high_watermark, now.rebuilds);
         let before = self.high_watermarks.insert((life, partition), now_at);
-        if let Some((epoch, high_watermark)) = before
-            && epoch == now.leader_epoch
+        if let Some((epoch, high_watermark, rebuilds)) = before
+            && (epoch, rebuilds) == (now.leader_epoch, now.rebuilds)
             && high_watermark > now.high_watermark
             && !self.was_led_uncleanly(partition)
         {
@@ -203,7 +204,7 @@ impl Watch {
                 ));
             }
         }
-        if before.is_some_and(|(epoch, _)| epoch == now.leader_epoch) {
+        if before.is_some_and(|(epoch, ..)| epoch == now.leader_epoch) {
             return;
         }
         recorder.note(format_args!(

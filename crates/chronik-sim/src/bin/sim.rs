@@ -15,11 +15,12 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
   node          one node only
   cluster       three nodes only
   transactions  three nodes with transactional clients only
+  absences      three nodes that stay away for longer than every retention only
   variants      search for the named broken variants, or all; fail if one is not found
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
@@ -87,7 +88,12 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
 fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
     let mut seeds = None;
     let mut asked = Asked {
-        scenarios: vec![Scenario::Node, Scenario::Cluster, Scenario::Transactions],
+        scenarios: vec![
+            Scenario::Node,
+            Scenario::Cluster,
+            Scenario::Transactions,
+            Scenario::Absences,
+        ],
         seeds: 1..=20,
         time: None,
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
@@ -102,6 +108,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "node" => asked.scenarios = vec![Scenario::Node],
             "cluster" => asked.scenarios = vec![Scenario::Cluster],
             "transactions" => asked.scenarios = vec![Scenario::Transactions],
+            "absences" => asked.scenarios = vec![Scenario::Absences],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);

@@ -322,7 +322,7 @@ impl Fault {
 }
 
 /// All links between a machine and the others, both ways.
-fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
+pub(super) fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
     let name = |at: usize| world.machines[at].name;
     let others = (0..world.nodes().len()).filter(|other| *other != at);
     let both = others.flat_map(|other| [(name(at), name(other)), (name(other), name(at))]);

@@ -6,7 +6,7 @@
 //!      ─► last stable offsets catch up ─► everything is read ─► replicas are compared ─► the checker
 //! ```
 //! Checked beside the history (I8, I9): no replica keeps an open transaction, and all replicas have the
-//! same batches and the same aborted transactions. Absent: the removal of markers by compaction.
+//! same batches and the same aborted transactions. Absent: the removal of markers (`absences`).
 
 mod faults;
 mod stalls;
@@ -138,13 +138,7 @@ fn finish(
     clients.stopping.store(true, Ordering::Relaxed);
     world.start("judge", transactional.clone().finish());
     world.until_clients_end("the clients do not end")?;
-    let deadline = world.sim.elapsed() + OPEN_TRANSACTION_MAX;
-    while !open_transactions(world).is_empty() && world.sim.elapsed() < deadline {
-        world.run_for(Duration::from_millis(100))?;
-    }
-    for open in open_transactions(world) {
-        world.recorder.violation(format_args!("I8: {open}"));
-    }
+    until_transactions_end(world)?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
     equal.inspect_err(|_| tell_ends(world))?;
     for replicas in replicas(world) {
@@ -155,6 +149,18 @@ fn finish(
                 .recorder
                 .violation(format_args!("I2: {name}: {difference}"));
         }
+    }
+    Ok(())
+}
+
+/// After the clients have ended: a transaction that stays open on a replica is a violation.
+pub(super) fn until_transactions_end(world: &mut World<'_>) -> Result<(), Stuck> {
+    let deadline = world.sim.elapsed() + OPEN_TRANSACTION_MAX;
+    while !open_transactions(world).is_empty() && world.sim.elapsed() < deadline {
+        world.run_for(Duration::from_millis(100))?;
+    }
+    for open in open_transactions(world) {
+        world.recorder.violation(format_args!("I8: {open}"));
     }
     Ok(())
 }

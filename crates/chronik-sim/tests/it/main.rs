@@ -1,5 +1,6 @@
 //! The simulation: that it repeats itself, that nodes keep their promises, and that it can fail.
 
+mod absences;
 mod bandwidth;
 mod scenarios;
 mod transactions;

@@ -1,0 +1,233 @@
+//! The cluster of [`super`] with nodes that stay away for longer than every retention and expiry, while
+//! transactions write to a compacted topic.
+//!
+//! ```text
+//! form ─► writers at work ─► a node leaves, and the clocks may jump by eight days ─► it returns
+//!      ─► a fault while it catches up ─► (again) ─► healed ─► each replica is read
+//! ```
+//! Checked: what `read_committed` gives on each replica is what the writers committed (I8, I11), and is
+//! the same on all replicas of `__consumer_offsets` and `__transaction_state` (I2).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_log::PartitionLog;
+use chronik_protocol::{BatchIter, RecordIter};
+use chronik_server::Replica;
+use tracing::Level;
+
+use super::blows::{Fault, any, links_of};
+use super::schedule::Shape;
+use super::transactions::until_transactions_end;
+use super::{FOUNDERS, Kind, contents, ends_are_equal, is_whole, name, replicas, tell_ends};
+use crate::clients::{Clients, KEYED, Outcomes, Table};
+use crate::machine::{Plan, Variant, skew_of};
+use crate::run::{Load, Report, run as run_scenario};
+use crate::settings::Settings;
+use crate::trouble::{coin, millis};
+use crate::world::{Stuck, World};
+
+/// Beyond the defaults of all retentions and of `chronik.replica.absence.max.ms`.
+const JUMP_MS: i64 = 8 * 86_400_000;
+
+/// The live keys of a compacted partition, with their values.
+type Contents = BTreeMap<Bytes, Bytes>;
+
+/// Runs a seed to its end. With `only`, all faults besides the absences are of that kind.
+#[must_use]
+pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
+    let mut settings = only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED);
+    // So that the others go on for most of an absence.
+    settings.broker_session_ms = Some(1000);
+    settings.producer_expiration_ms = Some(1000);
+    let plan = Plan {
+        seed,
+        variant: Variant::Honest,
+        machines: Shape::FIXED.machines,
+        founders: FOUNDERS,
+        initial_level: Shape::FIXED.initial_level,
+        settings,
+    };
+    let load = Load {
+        replicas: 3,
+        pause_max: 200,
+    };
+    run_scenario(plan, level, &load, |world, clients| {
+        let table = start(world, clients)?;
+        let mut jumped_ms = 0;
+        for _ in 0..=world.rng.below(2) {
+            world.run_for(millis(&world.rng, 800, 2000))?;
+            let at = stay_away(world, &mut jumped_ms)?;
+            world.run_for(millis(&world.rng, 0, 400))?;
+            if coin(&world.rng) {
+                world.cut_power_after(at, millis(&world.rng, 0, 600));
+                world.until("power cuts do not end", World::is_powered)?;
+            }
+            // A drawn clock would be eight days behind the others.
+            let fault = Fault::draw(world, only);
+            if let Some(fault) = fault.filter(|fault| !matches!(fault, Fault::Clock { .. })) {
+                fault.strike(world)?;
+            }
+            world.until("power cuts do not end", World::is_powered)?;
+            world.until_ready()?;
+        }
+        finish(world, clients, &table)
+    })
+}
+
+fn start(world: &mut World<'_>, clients: &Clients) -> Result<Table, Stuck> {
+    let mut settings = vec![
+        ("transaction.state.log.num.partitions", "1"),
+        ("transactional.id.expiration.ms", "1000"),
+        (
+            "transaction.remove.expired.transaction.cleanup.interval.ms",
+            "300",
+        ),
+        ("offsets.retention.check.interval.ms", "300"),
+        ("replica.lag.time.max.ms", "1500"),
+        ("log.cleaner.backoff.ms", "100"),
+    ];
+    if coin(&world.rng) {
+        settings.push(("chronik.replica.absence.max.ms", "500"));
+    }
+    let slow_cleaner = (world.rng.below(4) == 0).then(|| any(world));
+    world.note(&format!(
+        "settings: {settings:?}, slow cleaner {slow_cleaner:?}"
+    ));
+    for (at, machine) in world.nodes().iter().enumerate() {
+        for (name, value) in &settings {
+            machine.host.set(name, value);
+        }
+        if slow_cleaner == Some(at) {
+            let rate = "log.cleaner.io.max.bytes.per.second";
+            machine.host.set(rate, "20000");
+        }
+    }
+    world.hold_back();
+    for founder in 0..FOUNDERS {
+        world.start_node_after(founder, Duration::ZERO);
+    }
+    let table = Table::new(clients);
+    world.start("admin", table.clone().create_topic());
+    world.until_clients_end("the topic is not created")?;
+    world.start("writers", table.clone().write());
+    world.start("operators", table.clone().configure_internal_topics());
+    world.until_ready()?;
+    world.until("not all partitions are led and in sync", is_whole)?;
+    Ok(table)
+}
+
+/// Keeps a node down or cut off, and returns its machine.
+fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck> {
+    let at = any(world);
+    let (is_cut_off, jumps) = (world.rng.below(3) == 0, world.rng.below(3) == 0);
+    let lasts = millis(&world.rng, 3500, 6000);
+    let name = world.machines[at].name;
+    world.note(&format!(
+        "{name} is away for {lasts:?}, cut off: {is_cut_off}, clocks jump: {jumps}"
+    ));
+    if !is_cut_off {
+        world.kill_for_good(at);
+    }
+    let links = match is_cut_off {
+        true => links_of(world, at),
+        false => Vec::new(),
+    };
+    world.cut_for(&links, lasts / 2)?;
+    if jumps {
+        *jumped_ms += JUMP_MS;
+        for machine in &world.machines {
+            machine.host.set_skew(*jumped_ms + skew_of(&world.rng));
+        }
+    }
+    world.cut_for(&links, lasts / 2)?;
+    if !is_cut_off {
+        world.start_node_after(at, Duration::ZERO);
+    }
+    Ok(at)
+}
+
+fn finish(world: &mut World<'_>, clients: &Clients, table: &Table) -> Result<(), Stuck> {
+    world.note("no more trouble");
+    world.until("not all partitions are led and in sync", is_whole)?;
+    clients.stopping.store(true, Ordering::Relaxed);
+    world.until_clients_end("the clients do not end")?;
+    until_transactions_end(world)?;
+    let equal = world.until("not all replicas come to the same end", ends_are_equal);
+    equal.inspect_err(|_| tell_ends(world))?;
+    for replicas in replicas(world) {
+        if let Err(violation) = check(&replicas, &table.model()) {
+            world.recorder.violation(violation);
+        }
+    }
+    Ok(())
+}
+
+fn check(replicas: &[Replica], model: &Outcomes) -> Result<(), String> {
+    let key = replicas[0].log.key();
+    let name = name(&key.topic, key.partition);
+    let mut first = None;
+    for (at, replica) in replicas.iter().enumerate() {
+        let found = read_committed(&replica.log);
+        let found = found.map_err(|error| format!("I8: replica {at} of {name}: {error}"))?;
+        if key.topic.as_str() == KEYED
+            && let Some(wrong) = first_difference(&found, model)
+        {
+            return Err(format!("I11: replica {at} of {name} {wrong}"));
+        }
+        let first: &Contents = first.get_or_insert_with(|| found.clone());
+        let mut keys = first.keys().chain(found.keys());
+        if let Some(key) = keys.find(|key| first.get(*key) != found.get(*key)) {
+            return Err(format!(
+                "I2: replicas 0 and {at} of {name} differ in {key:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn first_difference(found: &Contents, model: &Outcomes) -> Option<String> {
+    if let Some(key) = found.keys().find(|key| !model.contains_key(*key)) {
+        return Some(format!("has {key:?}, which was never committed"));
+    }
+    model.iter().find_map(|(key, outcomes)| {
+        let value = found.get(key).cloned();
+        (!outcomes.contains(&value)).then(|| format!("has {value:?} for {key:?}, not {outcomes:?}"))
+    })
+}
+
+/// What a consumer would build from this replica, with the replica's own transaction indexes.
+fn read_committed(log: &Arc<PartitionLog>) -> Result<Contents, String> {
+    let offsets = log.offsets();
+    let (start, end) = (offsets.log_start, offsets.log_end);
+    let read = || log.read_aborted(start..end, log.stable_view(end));
+    // The first read of a corrupt index rebuilds it.
+    let aborted = read().and_then(|first| first.map_or_else(read, |found| Ok(Some(found))));
+    let aborted = aborted.map_err(|error| error.to_string())?;
+    let aborted = aborted.ok_or("its aborted transactions cannot be read")?;
+    let (bytes, mut found) = (contents(log, start)?, Contents::new());
+    for batch in BatchIter::new(&bytes) {
+        let (at, header) = batch.map_err(|error| error.to_string())?;
+        let is_aborted = aborted.iter().any(|transaction| {
+            let offsets = transaction.first_offset.get()..transaction.last_offset.get();
+            transaction.producer_id.get() == header.producer_id
+                && offsets.contains(&header.base_offset)
+        });
+        if header.is_control() || is_aborted {
+            continue;
+        }
+        let batch = bytes.slice(at..at + header.size());
+        for record in RecordIter::new(&batch, usize::MAX).map_err(|error| error.to_string())? {
+            let record = record.map_err(|error| error.to_string())?;
+            let key = record.key.ok_or("a record has no key")?;
+            match record.value {
+                Some(value) => found.insert(key, value),
+                None => found.remove(&key),
+            };
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,17 @@
+//! The `absences` scenario: it reaches rebuilds, and finds nothing.
+
+use chronik_sim::Scenario;
+use tracing::Level;
+
+use crate::{assert_clean, is_full, seeds};
+
+#[test]
+fn every_replica_has_what_was_committed_after_long_absences_seeds_1_to_20() {
+    let mut rebuilds = 0;
+    for seed in seeds(2, 1..=20) {
+        let report = Scenario::Absences.run(seed, None, Level::INFO);
+        assert_clean("absences", seed, &report);
+        rebuilds += report.log.text().matches("replica_rebuilt").count();
+    }
+    assert!(rebuilds > 0 || !is_full(), "no seed rebuilds a replica");
+}
