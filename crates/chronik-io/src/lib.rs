@@ -14,6 +14,7 @@ mod process;
 mod resolver;
 pub mod sync;
 pub mod task;
+pub mod text;
 mod waits;
 
 pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng};

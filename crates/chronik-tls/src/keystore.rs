@@ -39,7 +39,9 @@ pub(crate) enum KeyError {
 impl Entries {
     /// The content decides the format: Kafka's default type is JKS, under which Java also reads PKCS#12.
     pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Self> {
-        let text = String::from_utf8_lossy(bytes);
+        // The comments between PEM blocks may be in any encoding.
+        let text = chronik_io::text::decode(bytes);
+        let text = text.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
         let entries = match bytes {
             _ if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),
             [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jceks),

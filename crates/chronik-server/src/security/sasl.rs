@@ -102,8 +102,8 @@ impl Sasl {
 /// The file's content without its final line break.
 fn read_password(env: &Env, path: &Path) -> Result<SecretBytes, String> {
     let bytes = download::read_file(&*env.disk, path)?;
-    let text = str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8 text")?;
-    match text.trim_end_matches(['\r', '\n']) {
+    let text = chronik_io::text::decode_secret(&bytes).map_err(|error| error.to_string())?;
+    match text.as_str() {
         "" => Err("the file is empty".to_owned()),
         password => Ok(SecretBytes(password.into())),
     }

@@ -113,5 +113,7 @@ impl Jwks {
 
 /// An empty set is valid: it revokes all keys.
 fn parse(json: &[u8]) -> Result<KeySet, String> {
-    KeySet::parse(json).ok_or_else(|| "the document is not a JSON Web Key Set".to_owned())
+    let json = chronik_io::text::decode(json).map_err(|error| error.to_string())?;
+    let keys = KeySet::parse(json.as_bytes());
+    keys.ok_or_else(|| "the document is not a JSON Web Key Set".to_owned())
 }

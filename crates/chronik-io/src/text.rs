@@ -1,0 +1,148 @@
+//! The one reader of text that a user supplies: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
+//!
+//! [`decode`], [`decode_secret`] and [`decode_config`] take a whole file, and [`Lines`] takes a stream.
+//! No error quotes the input, which may be a secret.
+//! Absent: binary input (payloads, key stores, cluster secrets), whose bytes count as they are.
+
+mod encoding;
+mod lines;
+
+use std::fmt;
+
+use self::encoding::Encoding;
+pub use self::lines::Lines;
+
+/// The byte order mark in UTF-8, with which Windows editors begin a file.
+pub const BOM: &[u8] = b"\xef\xbb\xbf";
+
+/// Input that is not text in the encoding that it begins with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NotText {
+    /// The first line that is not, from 1.
+    line: u64,
+    encoding: &'static str,
+}
+
+impl NotText {
+    /// The fault follows the text `before`.
+    fn after(before: &[u8], encoding: &'static str) -> Self {
+        let line = before.split(|byte| *byte == b'\n').count() as u64;
+        Self { line, encoding }
+    }
+}
+
+impl fmt::Display for NotText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { line, encoding } = self;
+        write!(
+            f,
+            "line {line} is not {encoding} text; save the file as UTF-8"
+        )
+    }
+}
+
+impl std::error::Error for NotText {}
+
+/// The text of a file without its byte order mark. Line ends are unchanged.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    if let Some(encoding) = Encoding::marked(bytes) {
+        return encoding.decode(&bytes[encoding.width()..]);
+    }
+    let unmarked = Encoding::guessed(bytes).and_then(|encoding| encoding.decode(bytes).ok());
+    if let Some(text) = unmarked.filter(|text| is_mostly_ascii(text) && !text.contains(is_binary)) {
+        return Ok(text);
+    }
+    let bytes = bytes.strip_prefix(BOM).unwrap_or(bytes);
+    match str::from_utf8(bytes) {
+        Ok(text) => Ok(text.to_owned()),
+        Err(error) => Err(NotText::after(&bytes[..error.valid_up_to()], "UTF-8")),
+    }
+}
+
+/// A password or token: the text of a file without its final line ends.
+pub fn decode_secret(bytes: &[u8]) -> Result<String, NotText> {
+    let text = decode(bytes)?;
+    let secret = text.trim_start_matches('\u{feff}');
+    Ok(secret.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// The text of a configuration file, with line feeds as line ends. Invalid UTF-8 is read as ISO 8859-1,
+/// which is the encoding of Java properties.
+pub fn decode_config(bytes: &[u8]) -> Result<String, NotText> {
+    let text = match decode(bytes) {
+        Err(_) if Encoding::marked(bytes).is_none() => {
+            let bytes = bytes.strip_prefix(BOM).unwrap_or(bytes);
+            bytes.iter().copied().map(char::from).collect()
+        }
+        decoded => decoded?,
+    };
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    match text.find('\0') {
+        Some(at) => Err(NotText::after(&text.as_bytes()[..at], "UTF-8")),
+        None => Ok(text),
+    }
+}
+
+/// Whether a character is a sign of binary data. Escape is not, because logs have colour codes.
+fn is_binary(c: char) -> bool {
+    c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\x0c' | '\x1b')
+}
+
+/// Most byte pairs are valid UTF-16, so without a byte order mark only ASCII is evidence of it.
+fn is_mostly_ascii(text: &str) -> bool {
+    let ascii = text.chars().filter(char::is_ascii).count();
+    ascii * 2 > text.chars().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A text in every encoding, with and without a byte order mark.
+    pub(super) fn encoded(text: &str) -> Vec<Vec<u8>> {
+        let mut all = Vec::new();
+        for text in [format!("\u{feff}{text}"), text.to_owned()] {
+            let (units, chars) = (|| text.encode_utf16(), || text.chars().map(u32::from));
+            all.push(units().flat_map(u16::to_le_bytes).collect());
+            all.push(units().flat_map(u16::to_be_bytes).collect());
+            all.push(chars().flat_map(u32::to_le_bytes).collect());
+            all.push(chars().flat_map(u32::to_be_bytes).collect());
+            all.push(text.into_bytes());
+        }
+        all
+    }
+
+    #[test]
+    fn every_encoding_gives_the_same_text() {
+        let text = "name=M\u{fc}ller \u{1f600}\r\nb=2\rc=3\r\n";
+        for bytes in encoded(text) {
+            assert_eq!(decode(&bytes).unwrap(), text, "{bytes:?}");
+            assert_eq!(decode_secret(&bytes).unwrap(), text.trim_end());
+            let config = decode_config(&bytes).unwrap();
+            assert_eq!(config, "name=M\u{fc}ller \u{1f600}\nb=2\nc=3\n");
+        }
+    }
+
+    #[test]
+    fn only_a_configuration_may_be_latin_1() {
+        assert_eq!(decode_config(b"a\nb=\xe9").unwrap(), "a\nb=\u{e9}");
+        let error = decode_secret(b"a\nb=\xe9").unwrap_err().to_string();
+        assert_eq!(error, "line 2 is not UTF-8 text; save the file as UTF-8");
+    }
+
+    #[test]
+    fn a_secret_keeps_its_spaces_and_a_nul_that_is_no_utf_16() {
+        assert_eq!(decode_secret(b" a b \n").unwrap(), " a b ");
+        assert_eq!(decode_secret(b"a\0bcde").unwrap(), "a\0bcde");
+    }
+
+    #[test]
+    fn mixed_and_cut_encodings_are_refused_with_their_line() {
+        let error = |bytes: &[u8]| decode_config(bytes).unwrap_err().to_string();
+        assert!(error(b"a=1\nb\0=\0\n\0").starts_with("line 2 is not UTF-8"));
+        assert!(error(b"\xff\xfea\0\n\0b").starts_with("line 2 is not UTF-16"));
+        assert!(error(b"\xff\xfe\0\xd8a\0").starts_with("line 1 is not UTF-16"));
+        // A Unix tool has appended a line feed.
+        assert_eq!(decode_config(b"\xff\xfea\0\n").unwrap(), "a");
+    }
+}
