@@ -46,6 +46,7 @@ fn healthy() -> Overview {
         replica: Some(replica(id)),
         image: Some(Ok(NodeImage {
             stalls: Vec::new(),
+            intended_voters: Vec::new(),
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,
@@ -147,6 +148,27 @@ fn a_voter_that_is_down_uses_up_the_tolerance_and_too_few_voters_are_only_a_warn
     let expected = "2 voters, tolerates 0 failures";
     assert_eq!(summary(&overview), (expected.to_owned(), 1));
     assert!(Health::of(&overview).is_good());
+}
+
+#[test]
+fn add_voter_is_advised_only_if_no_running_node_is_being_promoted() {
+    let warning = |intended: [&[i32]; 3]| {
+        let mut overview = healthy();
+        for (node, intended) in overview.nodes.values_mut().zip(intended) {
+            let image = node.image.as_mut().unwrap().as_mut().unwrap();
+            image.intended_voters = intended.iter().copied().map(id).collect();
+        }
+        overview.quorum.as_mut().unwrap().replicas[2].voter = false;
+        let third = overview.nodes.get_mut(&id(3)).unwrap();
+        third.replica.as_mut().unwrap().voter = false;
+        Health::of(&overview).warnings.concat()
+    };
+    let promoted = warning([&[], &[], &[1, 2, 3]]);
+    let expected = "controller; node 3 is being promoted to a voter";
+    assert!(promoted.ends_with(expected), "{promoted}");
+    // Node 3 does not list itself, and node 4 does not run.
+    let advised = warning([&[1, 2, 3, 4], &[1, 2, 3], &[]]);
+    assert!(advised.contains("add-voter"), "{advised}");
 }
 
 #[test]

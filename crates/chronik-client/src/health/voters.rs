@@ -1,7 +1,11 @@
 //! How many failures the metadata quorum tolerates.
 
-use super::counted;
+use std::collections::BTreeSet;
+
+use chronik_types::NodeId;
+
 use super::overview::Overview;
+use super::{SILENT, counted};
 
 /// The voters of a quorum that has a leader.
 #[derive(Clone, Copy, Debug)]
@@ -46,15 +50,48 @@ pub(super) fn single_point_of_failure(overview: &Overview) -> Option<String> {
     if brokers < 2 || voters > 2 {
         return None;
     }
-    let advice = match (overview.is_chronik(), brokers) {
-        (false, _) => "",
-        (true, 2) => {
-            "; add a third node, and make all three voters with `chronik cluster add-voter`"
+    let advice = match (overview.is_chronik(), promotion(overview), brokers) {
+        (false, ..) => String::new(),
+        (true, Some(promotion), _) => format!("; {promotion}"),
+        (true, None, 2) => {
+            "; add a third node, and make all three voters with `chronik cluster add-voter`".into()
         }
-        (true, _) => "; make three nodes voters with `chronik cluster add-voter`",
+        (true, None, _) => "; make three nodes voters with `chronik cluster add-voter`".into(),
     };
     Some(format!(
         "single point of failure: the metadata quorum has {}, so the loss of one leaves the cluster without a controller{advice}",
         counted(voters, "voter")
     ))
+}
+
+/// Names the nodes that become voters without a command, if one of them is running.
+fn promotion(overview: &Overview) -> Option<String> {
+    let node = |id: &NodeId| overview.nodes.get(id);
+    let intended = |id: &NodeId| Some(&node(id)?.image.as_ref()?.as_ref().ok()?.intended_voters);
+    let replica = |id: &NodeId| node(id)?.replica.as_ref();
+    let mut pending = BTreeSet::new();
+    pending.extend(
+        overview
+            .nodes
+            .keys()
+            .filter_map(intended)
+            .flatten()
+            .copied(),
+    );
+    // A node offers its vote only if its own settings list it.
+    pending.retain(|id| intended(id).is_none_or(|own| own.contains(id)));
+    pending.retain(|id| replica(id).is_none_or(|replica| !replica.voter));
+    let is_running = |id: &NodeId| {
+        let heard_ago = replica(id).and_then(|replica| replica.heard_ago);
+        intended(id).is_some() || heard_ago.is_some_and(|ago| ago <= SILENT)
+    };
+    if !pending.iter().any(is_running) {
+        return None;
+    }
+    let text = |id: &NodeId| match is_running(id) {
+        true => format!("node {id} is being promoted to a voter"),
+        false => format!("node {id} becomes a voter once it runs"),
+    };
+    let texts: Vec<_> = pending.iter().map(text).collect();
+    Some(texts.join(", and "))
 }

@@ -240,6 +240,8 @@ pub struct NodeImage {
     pub time_ms: i64,
     /// v2+, tag 0
     pub stalls: Vec<NodeStall>,
+    /// v2+, tag 1
+    pub intended_voters: Vec<i32>,
 }
 
 impl Default for NodeImage {
@@ -251,6 +253,7 @@ impl Default for NodeImage {
             leader_contact_ms: -1,
             time_ms: 0,
             stalls: Vec::new(),
+            intended_voters: Vec::new(),
         }
     }
 }
@@ -278,6 +281,7 @@ impl Wire for NodeImage {
         m.time_ms = d.read()?;
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.stalls),
+            1 => d.tagged(&mut m.intended_voters),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -293,6 +297,9 @@ impl Wire for NodeImage {
         let tags = e.begin_tags(true);
         if !self.stalls.is_empty() {
             e.tagged(tags, 0, &self.stalls)?;
+        }
+        if !self.intended_voters.is_empty() {
+            e.tagged(tags, 1, &self.intended_voters)?;
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use chronik_protocol::generated::describe_quorum_response::{
     TopicData,
 };
 use chronik_settings::Endpoint;
-use chronik_types::{CollectBTree, ErrorCode, Timestamp, Uuid};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, Timestamp, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
@@ -197,7 +197,23 @@ fn image_of(node: &Broker) -> NodeImage {
         leader_contact_ms: age.contact_ago.map_or(-1, millis),
         time_ms: node.env.clock.wall().as_millis(),
         stalls: stalls.collect(),
+        intended_voters: intended_voters(node),
     }
+}
+
+/// The nodes that vote or will: those that an operator has added, and those in this node's
+/// `chronik.voters`, which offer their vote unless an operator has decided otherwise.
+fn intended_voters(node: &Broker) -> Vec<i32> {
+    let (image, config) = (node.image(), &node.config);
+    let has_offers = config.join.is_empty() && image.has_level(ChronikVersion::Operations);
+    let listed = config.voters.iter().map(|voter| voter.node_id);
+    let listed = listed.filter(|id| {
+        let intent = image.node_intent(*id);
+        has_offers && intent.vote.is_none() && intent.takes_replicas()
+    });
+    let added = image.node_intents();
+    let added = added.filter_map(|(id, intent)| (intent.vote == Some(true)).then_some(id));
+    listed.chain(added).map(|id| id.get()).collect()
 }
 
 fn offset(end: u64) -> i64 {

@@ -203,6 +203,18 @@ async fn s15_one_node_grows_to_three_and_five_and_shrinks_to_one_while_clients_r
     clients.finish(&fleet).await;
 }
 
+#[test]
+fn the_status_names_listed_voters_that_wait_for_their_vote_and_does_not_advise_add_voter() {
+    let mut fleet = Fleet::start(1);
+    let voters = [1, 2, 3].map(|id| format!("{id}@{}", fleet.internal(id)));
+    fleet.launcher(2).args(["--voters", &voters.join(",")]);
+    fleet.restart(2);
+    let warnings = fleet.healthy()["warnings"].to_string();
+    let expected =
+        "; node 2 is being promoted to a voter, and node 3 becomes a voter once it runs\"";
+    assert!(warnings.contains(expected), "{warnings}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn automatic_rebalancing_fills_a_new_node_and_replaces_a_dead_one() {
     let mut fleet = Fleet::start(1);
