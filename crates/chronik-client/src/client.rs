@@ -8,8 +8,10 @@ mod acls;
 mod admin;
 mod configs;
 pub(crate) mod coordinator;
+mod group_states;
 mod groups;
 mod log;
+mod offset_reset;
 mod open_transactions;
 mod operations;
 mod producers;
@@ -42,10 +44,12 @@ pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub(crate) use coordinator::CoordinatorKey;
+pub use group_states::GroupStates;
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
 pub use log::{
     CompactionProgress, CompactionState, ListedOffset, NextDeletion, OffsetSpec, PartitionStorage,
 };
+pub use offset_reset::{PlannedOffset, ResetPlan, ResetScope, ResetTarget};
 pub use open_transactions::{HangingReason, OpenTransaction, OpenTransactions};
 pub use operations::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
@@ -322,7 +326,11 @@ impl Client {
             };
             match connection.ask(request).await {
                 // It may have been carried out: whether to ask another is for the caller to say.
-                Err(error @ (ClientError::Closed { .. } | ClientError::TimedOut { .. })) => {
+                Err(
+                    error @ (ClientError::Closed { .. }
+                    | ClientError::NotKafka { .. }
+                    | ClientError::TimedOut { .. }),
+                ) => {
                     self.0.doubts.fetch_add(1, Ordering::Relaxed);
                     last = more_specific(last, error);
                 }
@@ -367,7 +375,10 @@ fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
         ClientError::Connect { kind, .. } => {
             matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
         }
-        other => matches!(other, ClientError::Closed { .. }),
+        other => matches!(
+            other,
+            ClientError::Closed { .. } | ClientError::NotKafka { .. }
+        ),
     };
     match is_running && is_refused(&later) {
         true => earlier,

@@ -42,6 +42,13 @@ pub enum ClientError {
         /// Why, in words.
         reason: String,
     },
+    /// The first response is text, so the port belongs to another protocol.
+    NotKafka {
+        /// The address.
+        addr: String,
+        /// Whether that protocol is HTTP.
+        is_http: bool,
+    },
     /// No answer in time. The connection was closed, as a late answer would be nobody's.
     TimedOut {
         /// Who was asked.
@@ -181,6 +188,7 @@ impl ClientError {
         match self {
             Self::Connect { .. }
             | Self::Closed { .. }
+            | Self::NotKafka { .. }
             | Self::TimedOut { .. }
             | Self::Incomplete { .. }
             | Self::UnknownTopic(_)
@@ -220,6 +228,7 @@ impl ClientError {
             Self::GaveUp { last, .. } => last.outcome_unknown(),
             Self::Options(_)
             | Self::Connect { .. }
+            | Self::NotKafka { .. }
             | Self::Security { .. }
             | Self::Version { .. }
             | Self::Encode { .. }
@@ -241,6 +250,10 @@ impl fmt::Display for ClientError {
             Self::Connect { addr, message, .. } => write!(f, "cannot connect to {addr}: {message}"),
             Self::Security { addr, error } => write!(f, "cannot connect to {addr}: {error}"),
             Self::Closed { addr, reason } => write!(f, "connection to {addr} closed: {reason}"),
+            Self::NotKafka { addr, is_http } => match is_http {
+                true => write!(f, "{addr} is an HTTP port, not a Kafka listener"),
+                false => write!(f, "{addr} is not a Kafka listener: it responds with text"),
+            },
             Self::TimedOut { addr, api, after } => {
                 write!(f, "{api} request to {addr} timed out after {after:?}")
             }

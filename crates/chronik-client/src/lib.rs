@@ -14,6 +14,7 @@ mod error;
 mod fake;
 mod fetcher;
 pub mod health;
+pub mod lag;
 mod membership;
 mod metadata;
 mod pool;
@@ -37,6 +38,7 @@ pub use client::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
 };
+pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget};
 pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
 pub use fetcher::{FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop};

@@ -25,7 +25,7 @@ use crate::error::ApiError;
 use crate::node::{NodeRequest, Report, User};
 
 /// How long a list waits for one node.
-const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// With more topics than this, one request for all is cheaper than one for each.
 const SINGLE_LOOKUPS_MAX: usize = 8;
 /// The console reads no batch that is larger after decompression.

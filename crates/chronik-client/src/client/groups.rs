@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Limits, Str, decode_assignment};
-use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, NodeId, Offset, PartitionId, Timestamp};
 
 use super::Client;
 use super::admin::first;
@@ -16,7 +16,9 @@ use super::coordinator::CoordinatorKey::Group;
 use crate::ClientError;
 
 /// The last versions of OffsetCommit and OffsetFetch that say topics by name.
-const BY_NAME_MAX: i16 = 9;
+pub(super) const BY_NAME_MAX: i16 = 9;
+/// The last version of DescribeGroups in which an unknown group is `Dead`, and no error.
+pub(super) const DESCRIBE_MAX: i16 = 5;
 
 /// A group in a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +32,23 @@ pub struct ListedGroup {
     /// How its members are assigned partitions: `classic`, or `consumer` for KIP-848; empty of a
     /// server that does not say.
     pub group_type: String,
+    /// The node that listed it.
+    pub coordinator: NodeId,
+}
+
+impl ListedGroup {
+    /// The groups in a node's response to ListGroups.
+    pub fn all_in(response: m::ListGroupsResponse, node: NodeId) -> Result<Vec<Self>, ClientError> {
+        ClientError::check(ApiKey::ListGroups, "", response.error_code, None)?;
+        let groups = response.groups.into_iter().map(|group| Self {
+            group: group.group_id.to_string(),
+            state: group.group_state.to_string(),
+            protocol_type: group.protocol_type.to_string(),
+            group_type: group.group_type.to_string(),
+            coordinator: node,
+        });
+        Ok(groups.collect())
+    }
 }
 
 /// A group with its members.
@@ -98,16 +117,10 @@ impl Client {
     async fn list_groups_once(&self) -> Result<Vec<ListedGroup>, ClientError> {
         self.refresh(Some(&[]), super::IfMissing::Fail).await?;
         let mut groups = Vec::new();
-        for broker in self.cluster().brokers.values() {
+        for (node, broker) in &self.cluster().brokers {
             let connection = self.connection(&broker.addr).await?;
             let response = connection.ask(&m::ListGroupsRequest::default()).await?;
-            ClientError::check(ApiKey::ListGroups, "", response.error_code, None)?;
-            groups.extend(response.groups.into_iter().map(|group| ListedGroup {
-                group: group.group_id.to_string(),
-                state: group.group_state.to_string(),
-                protocol_type: group.protocol_type.to_string(),
-                group_type: group.group_type.to_string(),
-            }));
+            groups.extend(ListedGroup::all_in(response, *node)?);
         }
         groups.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(groups)
@@ -124,42 +137,15 @@ impl Client {
                 include_events: true,
                 ..Default::default()
             };
-            let max = 5;
-            let (coordinator, described) = self
-                .coordinated(Group(group), &request, max, |response| {
+            let (coordinator, found) = self
+                .coordinated(Group(group), &request, DESCRIBE_MAX, |response| {
                     let described = first(ApiKey::DescribeGroups, group, response.groups)?;
                     let code = described.error_code;
                     ClientError::check(ApiKey::DescribeGroups, group, code, None)?;
                     Ok(described)
                 })
                 .await?;
-            let is_consumers = described.protocol_type.as_str() == "consumer";
-            let members = described.members.into_iter().map(|member| GroupMember {
-                id: member.member_id.to_string(),
-                instance: member.group_instance_id.map(|id| id.to_string()),
-                client_id: member.client_id.to_string(),
-                host: member.client_host.to_string(),
-                assigned: if is_consumers {
-                    assigned(&member.member_assignment)
-                } else {
-                    BTreeMap::new()
-                },
-            });
-            let event = |event: m::describe_groups_response::DescribedGroupEvent| GroupEvent {
-                at: Timestamp::from_millis(event.at_ms),
-                generation: event.generation,
-                what: event.what.to_string(),
-            };
-            let events = described.events;
-            Ok(DescribedGroup {
-                group: group.to_owned(),
-                state: described.group_state.to_string(),
-                protocol_type: described.protocol_type.to_string(),
-                protocol: described.protocol_data.to_string(),
-                coordinator,
-                members: members.collect(),
-                events: events.map(|events| events.into_iter().map(event).collect()),
-            })
+            Ok(described(found, coordinator))
         })
     }
 
@@ -185,32 +171,12 @@ impl Client {
         require_stable: bool,
     ) -> Result<GroupOffsets, ClientError> {
         let request = m::OffsetFetchRequest {
-            groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {
-                group_id: group.into(),
-                member_epoch: -1,
-                topics: None,
-                ..Default::default()
-            }],
+            groups: vec![all_offsets_of(group.into())],
             require_stable,
             ..Default::default()
         };
-        let api = ApiKey::OffsetFetch;
         let fetched = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
-            let of_group = first(api, group, response.groups)?;
-            ClientError::check(api, group, of_group.error_code, None)?;
-            let mut offsets = GroupOffsets::new();
-            for topic in of_group.topics {
-                for part in topic.partitions {
-                    let subject = format!("{}-{}", topic.name, part.partition_index);
-                    ClientError::check(api, &subject, part.error_code, None)?;
-                    if part.committed_offset >= 0 {
-                        let at = PartitionId::new(part.partition_index);
-                        let offset = Offset::new(part.committed_offset);
-                        offsets.insert((topic.name.to_string(), at), offset);
-                    }
-                }
-            }
-            Ok(offsets)
+            committed(&first(ApiKey::OffsetFetch, group, response.groups)?)
         });
         Ok(fetched.await?.1)
     }
@@ -260,6 +226,36 @@ impl Client {
         })
     }
 
+    /// Deletes a group's offsets for partitions of a topic to which no member is subscribed.
+    pub fn delete_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        topic: &'a str,
+        partitions: &'a [PartitionId],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        use m::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+        Box::pin(async move {
+            let partitions = partitions.iter().map(|id| OffsetDeleteRequestPartition {
+                partition_index: id.get(),
+            });
+            let request = m::OffsetDeleteRequest {
+                group_id: group.into(),
+                topics: vec![OffsetDeleteRequestTopic {
+                    name: topic.into(),
+                    partitions: partitions.collect(),
+                }],
+            };
+            let api = ApiKey::OffsetDelete;
+            let deleted = self.coordinated(Group(group), &request, 0, |response| {
+                ClientError::check(api, group, response.error_code, None)?;
+                let mut results = first(api, topic, response.topics)?.partitions.into_iter();
+                results
+                    .try_for_each(|result| ClientError::check(api, topic, result.error_code, None))
+            });
+            deleted.await.map(drop)
+        })
+    }
+
     /// Deletes a group that has no members, with its offsets.
     pub fn delete_group<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
@@ -274,6 +270,70 @@ impl Client {
             .map(|_| ())
         })
     }
+}
+
+/// A group of a response from the coordinator at this address.
+pub(super) fn described(
+    group: m::describe_groups_response::DescribedGroup,
+    coordinator: String,
+) -> DescribedGroup {
+    let is_consumers = group.protocol_type.as_str() == "consumer";
+    let members = group.members.into_iter().map(|member| GroupMember {
+        id: member.member_id.to_string(),
+        instance: member.group_instance_id.map(|id| id.to_string()),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        assigned: if is_consumers {
+            assigned(&member.member_assignment)
+        } else {
+            BTreeMap::new()
+        },
+    });
+    let event = |event: m::describe_groups_response::DescribedGroupEvent| GroupEvent {
+        at: Timestamp::from_millis(event.at_ms),
+        generation: event.generation,
+        what: event.what.to_string(),
+    };
+    let events = group.events;
+    DescribedGroup {
+        group: group.group_id.to_string(),
+        state: group.group_state.to_string(),
+        protocol_type: group.protocol_type.to_string(),
+        protocol: group.protocol_data.to_string(),
+        coordinator,
+        members: members.collect(),
+        events: events.map(|events| events.into_iter().map(event).collect()),
+    }
+}
+
+pub(super) fn all_offsets_of(group: Str) -> m::offset_fetch_request::OffsetFetchRequestGroup {
+    m::offset_fetch_request::OffsetFetchRequestGroup {
+        group_id: group,
+        member_epoch: -1,
+        topics: None,
+        ..Default::default()
+    }
+}
+
+/// The offsets of a group in a response.
+pub(super) fn committed(
+    group: &m::offset_fetch_response::OffsetFetchResponseGroup,
+) -> Result<GroupOffsets, ClientError> {
+    let api = ApiKey::OffsetFetch;
+    ClientError::check(api, group.group_id.as_str(), group.error_code, None)?;
+    let mut offsets = GroupOffsets::new();
+    for topic in &group.topics {
+        for part in &topic.partitions {
+            let subject = format!("{}-{}", topic.name, part.partition_index);
+            ClientError::check(api, &subject, part.error_code, None)?;
+            if part.committed_offset >= 0 {
+                let at = PartitionId::new(part.partition_index);
+                let offset = Offset::new(part.committed_offset);
+                offsets.insert((topic.name.to_string(), at), offset);
+            }
+        }
+    }
+    Ok(offsets)
 }
 
 /// What a consumer's assignment says; empty where it says nothing that can be read.

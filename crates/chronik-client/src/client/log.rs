@@ -25,6 +25,7 @@ use super::admin::first;
 use super::{Client, IfMissing, find_leader};
 use crate::ClientError;
 use crate::backoff::Retry;
+use crate::lag::{LogBounds, Place};
 
 /// A position in a partition, described.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -200,41 +201,70 @@ impl Client {
         }
     }
 
-    /// The ends of partitions, as far as their leaders tell them within `patience`. All leaders are asked
-    /// at the same time, each once for everything that it leads: one that is gone hides nothing else.
-    /// Partitions that are not there, or that nobody leads, are left out.
-    pub fn ends(
+    /// The bounds of partitions, as far as their leaders report them within `patience`. All leaders are
+    /// asked at the same time, so one that is down hides no other. Partitions that do not exist are absent.
+    pub fn log_bounds(
         &self,
-        mut partitions: BTreeSet<(String, PartitionId)>,
+        partitions: BTreeSet<Place>,
         patience: Duration,
-    ) -> BoxFuture<'_, BTreeMap<(String, PartitionId), Offset>> {
+    ) -> BoxFuture<'_, BTreeMap<Place, LogBounds>> {
         Box::pin(async move {
-            let mut ends = BTreeMap::new();
-            let mut retry = Retry::new(self.clock(), self.backoff(), patience);
-            let asked = async {
-                while let Err(error) = self.ends_once(&mut partitions, &mut ends).await {
-                    if retry.again(error).await.is_err() {
-                        break;
-                    }
-                }
-            };
-            // What was told counts, also while somebody else does not answer.
-            let _ = tokio::time::timeout(patience, asked).await;
-            ends
+            let (mut bounds, mut absent) = (BTreeMap::new(), BTreeSet::new());
+            let mut absent_too = BTreeSet::new();
+            let (starts, ends) = tokio::join!(
+                biased;
+                self.positions(partitions.clone(), OffsetSpec::Earliest, patience, &mut absent_too),
+                self.positions(partitions.clone(), OffsetSpec::Latest, patience, &mut absent),
+            );
+            for place in partitions.difference(&absent) {
+                let (start, end) = (starts.get(place).copied(), ends.get(place).copied());
+                bounds.insert(place.clone(), LogBounds { start, end });
+            }
+            bounds
         })
     }
 
-    /// Takes from `missing` what is told, and what nobody could tell.
-    async fn ends_once(
+    /// One position in each partition that has a leader. `absent` gets those that do not exist.
+    async fn positions(
         &self,
-        missing: &mut BTreeSet<(String, PartitionId)>,
-        ends: &mut BTreeMap<(String, PartitionId), Offset>,
+        mut missing: BTreeSet<Place>,
+        spec: OffsetSpec,
+        patience: Duration,
+        absent: &mut BTreeSet<Place>,
+    ) -> BTreeMap<Place, Offset> {
+        let mut found = BTreeMap::new();
+        let mut retry = Retry::new(self.clock(), self.backoff(), patience);
+        let asked = async {
+            while !missing.is_empty()
+                && let Err(error) = self
+                    .positions_once(&mut missing, spec, &mut found, absent)
+                    .await
+                && retry.again(error).await.is_ok()
+            {}
+        };
+        // The responses so far count, also if another leader does not respond.
+        let _ = tokio::time::timeout(patience, asked).await;
+        found
+    }
+
+    /// Removes from `missing` the partitions that are found, and those that have no leader to ask.
+    async fn positions_once(
+        &self,
+        missing: &mut BTreeSet<Place>,
+        spec: OffsetSpec,
+        found: &mut BTreeMap<Place, Offset>,
+        absent: &mut BTreeSet<Place>,
     ) -> Result<(), ClientError> {
         let cluster = self.refresh(None, IfMissing::Fail).await?;
         let mut by_leader: BTreeMap<String, BTreeMap<String, Vec<PartitionId>>> = BTreeMap::new();
         missing.retain(|(topic, partition)| {
-            let Ok(leader) = find_leader(&cluster, topic, *partition) else {
-                return false;
+            let leader = match find_leader(&cluster, topic, *partition) {
+                Ok(leader) => leader,
+                Err(ClientError::NoLeader { .. }) => return false,
+                Err(_) => {
+                    absent.insert((topic.clone(), *partition));
+                    return false;
+                }
             };
             let led = by_leader.entry(leader.addr).or_default();
             led.entry(topic.clone()).or_default().push(*partition);
@@ -243,7 +273,7 @@ impl Client {
         let mut asked = JoinSet::new();
         for (addr, partitions) in by_leader {
             let client = self.clone();
-            asked.spawn(async move { client.ends_at(&addr, &partitions).await });
+            asked.spawn(async move { client.positions_at(&addr, &partitions, spec).await });
         }
         while let Some(told) = asked.join_next().await {
             let Ok(told) = told.expect("nobody aborts a question") else {
@@ -255,7 +285,7 @@ impl Client {
                     let place = (topic.name.to_string(), id);
                     let is_told = answer.error_code == ErrorCode::None.code() && answer.offset >= 0;
                     if is_told && missing.remove(&place) {
-                        ends.insert(place, Offset::new(answer.offset));
+                        found.insert(place, Offset::new(answer.offset));
                     }
                 }
             }
@@ -270,20 +300,21 @@ impl Client {
         })
     }
 
-    /// What the node at an address answers when it is asked for the ends of partitions, by topic.
-    pub(super) async fn ends_at(
+    /// Asks the node at an address for one position in some partitions of each topic.
+    pub(super) async fn positions_at(
         &self,
         addr: &str,
         partitions: &BTreeMap<String, Vec<PartitionId>>,
+        spec: OffsetSpec,
     ) -> Result<ListOffsetsResponse, ClientError> {
-        let end = |id: &PartitionId| ListOffsetsPartition {
+        let wanted = |id: &PartitionId| ListOffsetsPartition {
             partition_index: id.get(),
             current_leader_epoch: -1,
-            timestamp: OffsetSpec::Latest.timestamp(),
+            timestamp: spec.timestamp(),
         };
         let topics = partitions.iter().map(|(topic, ids)| ListOffsetsTopic {
             name: topic.into(),
-            partitions: ids.iter().map(end).collect(),
+            partitions: ids.iter().map(wanted).collect(),
         });
         let request = ListOffsetsRequest {
             replica_id: -1,

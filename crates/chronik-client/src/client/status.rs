@@ -80,6 +80,8 @@ pub struct NodeImage {
     pub clock_error_ms: i64,
     /// What its requests have been waiting for too long, and for how long.
     pub stalls: Vec<(String, Duration)>,
+    /// The nodes that it expects to be voters, because they are listed or were added.
+    pub intended_voters: Vec<NodeId>,
 }
 
 /// The room on a node's disk, in bytes.
@@ -216,6 +218,7 @@ impl Client {
                 stalls: (image.stalls.iter())
                     .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
                     .collect(),
+                intended_voters: nodes(image.intended_voters),
             }))
         })
     }
@@ -255,7 +258,8 @@ impl Client {
             if partitions.is_empty() {
                 return Ok(offline);
             }
-            for topic in self.ends_at(addr, partitions).await?.topics {
+            let ends = self.positions_at(addr, partitions, super::OffsetSpec::Latest);
+            for topic in ends.await?.topics {
                 let failed = topic.partitions.iter().filter(|partition| {
                     // A healthy follower responds with a different error code.
                     partition.error_code == ErrorCode::KafkaStorageError.code()

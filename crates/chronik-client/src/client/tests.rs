@@ -6,6 +6,7 @@ use chronik_types::Offset;
 
 use super::*;
 use crate::fake::{Fake, Fault};
+use crate::lag::LogBounds;
 
 fn impatient() -> ClientOptions {
     ClientOptions {
@@ -97,18 +98,27 @@ async fn a_call_is_repeated_after_retriable_codes_and_lost_connections() {
     assert_eq!(asked(ApiKey::ListOffsets), 4);
 }
 
+const EMPTY: LogBounds = LogBounds {
+    start: Some(Offset::ZERO),
+    end: Some(Offset::ZERO),
+};
+
 #[tokio::test]
-async fn a_leader_is_asked_once_for_the_ends_of_all_that_it_leads_and_of_nothing_else() {
+async fn a_leader_is_asked_once_for_each_bound_of_all_that_it_leads_and_of_nothing_else() {
     let fake = Fake::start(&[("a", 2), ("b", 1)]).await;
     let client = client(&fake).await;
     fake.lock().leaderless.insert(("a".to_owned(), 1));
     let place = |(topic, id): (&str, i32)| (topic.to_owned(), PartitionId::new(id));
     let asked = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("gone", 0)].map(place);
-    let ends = client.ends(asked.into(), impatient().patience).await;
-    let led = [("a", 0), ("b", 0)].map(|led| (place(led), Offset::ZERO));
-    assert_eq!(ends, BTreeMap::from(led));
+    let bounds = client.log_bounds(asked.into(), impatient().patience).await;
+    let expected = [
+        (place(("a", 0)), EMPTY),
+        (place(("a", 1)), LogBounds::default()),
+        (place(("b", 0)), EMPTY),
+    ];
+    assert_eq!(bounds, BTreeMap::from(expected));
     let asked = |api| fake.lock().requests.iter().filter(|a| **a == api).count();
-    assert_eq!(asked(ApiKey::ListOffsets), 1);
+    assert_eq!(asked(ApiKey::ListOffsets), 2);
 }
 
 #[tokio::test]
@@ -119,8 +129,8 @@ async fn ends_that_are_not_told_are_asked_for_again() {
     fake.fail(ApiKey::ListOffsets, [moved, Fault::Lost]);
     let place = ("t".to_owned(), PartitionId::new(0));
     let asked = BTreeSet::from([place.clone()]);
-    let ends = client.ends(asked, impatient().patience).await;
-    assert_eq!(ends, BTreeMap::from([(place, Offset::ZERO)]));
+    let bounds = client.log_bounds(asked, impatient().patience).await;
+    assert_eq!(bounds, BTreeMap::from([(place, EMPTY)]));
 }
 
 #[tokio::test]

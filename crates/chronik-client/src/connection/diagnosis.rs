@@ -15,7 +15,7 @@ use crate::{ClientError, SecurityError};
 
 impl ClientError {
     /// For the failure of a first request: replaces it with [`ClientError::Security`] if the listener's
-    /// security protocol differs from that of `options`.
+    /// security protocol differs from that of `options`, and with [`ClientError::NotKafka`] for a port of another protocol.
     pub fn diagnose(self, options: &ConnectionOptions) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             let mut options = options.clone();
@@ -29,10 +29,16 @@ impl ClientError {
                     addr,
                     kind: ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset,
                     ..
+                }
+                | Self::Security {
+                    addr,
+                    error: SecurityError::Tls(_),
                 } if options.security.tls.is_some() => {
                     options.security.tls = None;
-                    let is_plaintext = open(addr, options).await.is_some();
-                    (addr, is_plaintext.then_some(SecurityError::TlsNotEnabled))
+                    match open(addr, options).await {
+                        Err(other @ Self::NotKafka { .. }) => return other,
+                        opened => (addr, opened.ok().map(|_| SecurityError::TlsNotEnabled)),
+                    }
                 }
                 _ => return self,
             };
@@ -42,15 +48,15 @@ impl ClientError {
     }
 }
 
-async fn open(addr: &str, options: ConnectionOptions) -> Option<Connection> {
-    let connection = Connection::connect_with(addr, options).await.ok()?;
-    connection.negotiate().await.ok()?;
-    Some(connection)
+async fn open(addr: &str, options: ConnectionOptions) -> Result<Connection, ClientError> {
+    let connection = Connection::connect_with(addr, options).await?;
+    connection.negotiate().await?;
+    Ok(connection)
 }
 
 /// A SASL listener responds to an unknown mechanism with the list of its own.
 async fn required_login(addr: &str, options: ConnectionOptions) -> Option<SecurityError> {
-    let connection = open(addr, options).await?;
+    let connection = open(addr, options).await.ok()?;
     let version = connection.pick(ApiKey::SaslHandshake).ok()?;
     let request = SaslHandshakeRequest {
         mechanism: "NONE".into(),

@@ -40,7 +40,7 @@ pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) ->
     }
 }
 
-/// Only the first response can show that the TLS settings of the two sides do not match.
+/// Only the first response can show that the two sides have different protocols or TLS settings.
 async fn frame(
     reader: &mut (impl AsyncRead + Unpin),
     shared: &Shared,
@@ -55,6 +55,12 @@ async fn frame(
     })?;
     if is_first && size.to_be_bytes().starts_with(&TLS_ALERT) {
         return Err(shared.insecure(SecurityError::TlsRequired));
+    }
+    // As a size, four printable characters are above 500 MB.
+    let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
+    if is_first && size.to_be_bytes().iter().all(is_printable) {
+        let (addr, is_http) = (shared.addr.clone(), size.to_be_bytes() == *b"HTTP");
+        return Err(ClientError::NotKafka { addr, is_http });
     }
     let body = body(reader, size, shared.options.frame_max).await;
     body.map_err(|reason| shared.closed(reason))

@@ -5,101 +5,64 @@ mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{ClientError, GroupOffsets};
+use chronik_client::ListedGroup;
+use chronik_client::lag::{self, LogBounds, Progress};
 use chronik_protocol::generated as m;
-use chronik_protocol::{ApiKey, Str};
-use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
-use m::offset_fetch_request::OffsetFetchRequestGroup;
-use m::offset_fetch_response::OffsetFetchResponseGroup;
+use chronik_types::{CollectBTree, Offset};
 use serde_json::{Value, json};
 
 pub(super) use self::detail::describe;
 pub(super) use self::reset::{preview_reset, set_offsets};
 use super::{Call, Outcome};
-use crate::cluster::{Place, Position, Topics, Unavailable};
-use crate::error::ApiError;
-
-/// The most groups in one request to a coordinator, which bounds its response.
-const GROUPS_PER_REQUEST: usize = 500;
+use crate::cluster::{NODE_TIMEOUT, Place, Position, Topics, Unavailable};
 
 /// How a coordinator begins the event of a rebalance; the reason follows.
 const REBALANCE_STARTED: &str = "rebalance started: ";
 
-/// A row of the list.
-struct Listed {
-    coordinator: NodeId,
-    state: String,
-    protocol_type: String,
-    members: Option<usize>,
-    offsets: Option<GroupOffsets>,
-    last_rebalance: Option<Value>,
-}
-
-/// The bounds of partitions.
-struct Bounds {
-    topics: Topics,
-    starts: BTreeMap<Place, i64>,
-    ends: BTreeMap<Place, i64>,
-}
-
-impl Bounds {
-    async fn of(
-        call: &Call,
-        names: &BTreeSet<String>,
-        unavailable: &mut Unavailable,
-    ) -> Result<Self, ApiError> {
-        let topics = call.cluster.topics(names).await?;
-        let starts = call
-            .cluster
-            .offsets(&topics, Position::Start, unavailable)
-            .await;
-        let ends = call
-            .cluster
-            .offsets(&topics, Position::End, unavailable)
-            .await;
-        Ok(Self {
-            topics,
-            starts,
-            ends,
-        })
-    }
-
-    /// The records after a committed offset that still exist.
-    fn lag(&self, place: &Place, committed: Offset) -> Option<i64> {
-        let first = committed.get().max(*self.starts.get(place)?);
-        Some((self.ends.get(place)? - first).max(0))
-    }
-}
-
-/// All groups, or those with offsets for the topic in the query.
+/// All groups, or those that read the topic in the query.
 pub(super) async fn list(call: &Call) -> Outcome {
     let mut unavailable = Unavailable::default();
-    let mut groups = listed(call, &mut unavailable).await;
+    let groups = listed(call, &mut unavailable).await;
+    let states = call
+        .cluster
+        .client
+        .group_states(&groups, NODE_TIMEOUT)
+        .await;
+    for (node, error) in &states.failures {
+        unavailable.add(*node, error);
+    }
+    let mut rows: Vec<_> = (groups.iter())
+        .map(|group| (group, states.partitions(&group.group)))
+        .collect();
     if let Some(topic) = call.parameter("topic")? {
-        groups.retain(|_, group| {
-            let offsets = group.offsets.get_or_insert_default();
-            offsets.retain(|(name, _), _| *name == topic);
-            !offsets.is_empty()
+        rows.retain_mut(|(_, partitions)| {
+            let partitions = partitions.get_or_insert_default();
+            partitions.retain(|one| one.place.0 == topic);
+            !partitions.is_empty()
         });
     }
-    let names = topic_names(groups.values().filter_map(|group| group.offsets.as_ref()));
-    let bounds = Bounds::of(call, &names, &mut unavailable).await?;
-    let items = groups.iter().map(|(name, group)| {
-        let lag = |offsets: &GroupOffsets| -> Option<i64> {
-            offsets
-                .iter()
-                .map(|(place, at)| bounds.lag(place, *at))
-                .sum()
-        };
+    let names = topic_names(rows.iter().flat_map(|(_, read)| read.iter().flatten()));
+    let topics = call.cluster.topics(&names).await?;
+    let bounds = log_bounds(call, &topics, &mut unavailable).await;
+    let items = rows.into_iter().map(|(group, mut partitions)| {
+        if let Some(partitions) = &mut partitions {
+            keep_existing(partitions, &bounds);
+        }
+        let described = states.described.get(&group.group);
+        let events = described.and_then(|group| group.events.as_deref());
+        let last_rebalance = events.unwrap_or_default().iter().rev().find_map(|event| {
+            let reason = event.what.strip_prefix(REBALANCE_STARTED)?;
+            Some(json!({ "at_ms": event.at.as_millis(), "what": reason }))
+        });
         json!({
-            "name": name,
+            "name": group.group,
             "state": group.state,
             "protocol_type": group.protocol_type,
             "coordinator": group.coordinator.get(),
-            "members": group.members,
-            "last_rebalance": group.last_rebalance,
-            "topics": topic_names(&group.offsets),
-            "lag": group.offsets.as_ref().and_then(lag),
+            "members": described.map(|group| group.members.len()),
+            "last_rebalance": last_rebalance,
+            "topics": topic_names(partitions.iter().flatten()),
+            "lag": partitions.as_deref().and_then(lag::total),
         })
     });
     Ok(json!({ "items": items.collect::<Value>(), "unavailable": unavailable.json() }))
@@ -110,90 +73,48 @@ pub(super) async fn delete(call: &Call) -> Outcome {
     Ok(json!({}))
 }
 
-async fn listed(call: &Call, unavailable: &mut Unavailable) -> BTreeMap<String, Listed> {
+/// The groups of the nodes that respond, by name.
+async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> {
+    let nodes = call.cluster.nodes().into_iter();
+    let lists = nodes.map(|node| (node, m::ListGroupsRequest::default()));
+    let lists = lists.collect();
+    let mut groups = BTreeMap::new();
+    for (node, response) in call.cluster.ask_each(lists, 4, unavailable).await {
+        match ListedGroup::all_in(response, node) {
+            Ok(own) => groups.extend(own.into_iter().map(|group| (group.group.clone(), group))),
+            Err(error) => unavailable.add(node, &error),
+        }
+    }
+    groups.into_values().collect()
+}
+
+/// The bounds of every partition of some topics.
+async fn log_bounds(
+    call: &Call,
+    topics: &Topics,
+    unavailable: &mut Unavailable,
+) -> BTreeMap<Place, LogBounds> {
     let cluster = &call.cluster;
-    let mut lists = Vec::new();
-    for node in cluster.nodes() {
-        lists.push((node, m::ListGroupsRequest::default()));
-    }
-    let (mut groups, mut describes, mut fetches) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for (node, response) in cluster.ask_each(lists, 4, unavailable).await {
-        if let Err(error) = ClientError::check(ApiKey::ListGroups, "", response.error_code, None) {
-            unavailable.add(node, &error);
-        }
-        for chunk in response.groups.chunks(GROUPS_PER_REQUEST) {
-            let (describe, fetch) = requests(chunk.iter().map(|g| g.group_id.clone()).collect());
-            describes.push((node, describe));
-            fetches.push((node, fetch));
-        }
-        for group in response.groups {
-            let listed = Listed {
-                coordinator: node,
-                state: group.group_state.to_string(),
-                protocol_type: group.protocol_type.to_string(),
-                members: None,
-                offsets: None,
-                last_rebalance: None,
-            };
-            groups.insert(group.group_id.to_string(), listed);
+    let starts = cluster.offsets(topics, Position::Start, unavailable).await;
+    let ends = cluster.offsets(topics, Position::End, unavailable).await;
+    let mut bounds = BTreeMap::new();
+    for (name, topic) in topics {
+        for id in topic.partitions.keys() {
+            let place = (name.clone(), *id);
+            let [start, end] =
+                [&starts, &ends].map(|all| all.get(&place).copied().map(Offset::new));
+            bounds.insert(place, LogBounds { start, end });
         }
     }
-    for (_, response) in cluster.ask_each(describes, 5, unavailable).await {
-        for described in response.groups.iter().filter(|g| g.error_code == 0) {
-            if let Some(group) = groups.get_mut(described.group_id.as_str()) {
-                group.members = Some(described.members.len());
-                let mut events = described.events.iter().flatten().rev();
-                group.last_rebalance = events.find_map(|event| {
-                    let reason = event.what.strip_prefix(REBALANCE_STARTED)?;
-                    Some(json!({ "at_ms": event.at_ms, "what": reason }))
-                });
-            }
-        }
-    }
-    for (_, response) in cluster.ask_each(fetches, 9, unavailable).await {
-        for fetched in response.groups.iter().filter(|g| g.error_code == 0) {
-            if let Some(group) = groups.get_mut(fetched.group_id.as_str()) {
-                group.offsets = Some(committed(fetched));
-            }
-        }
-    }
-    groups
+    bounds
 }
 
-fn requests(groups: Vec<Str>) -> (m::DescribeGroupsRequest, m::OffsetFetchRequest) {
-    let fetched = groups.iter().map(|group| OffsetFetchRequestGroup {
-        group_id: group.clone(),
-        member_epoch: -1,
-        topics: None,
-        ..Default::default()
-    });
-    let fetch = m::OffsetFetchRequest {
-        groups: fetched.collect(),
-        ..Default::default()
-    };
-    let describe = m::DescribeGroupsRequest {
-        groups,
-        include_events: true,
-        ..Default::default()
-    };
-    (describe, fetch)
+/// Adds the bounds. An assignment may name topics that were deleted, or that the user may not describe.
+fn keep_existing(partitions: &mut Vec<Progress<'_>>, bounds: &BTreeMap<Place, LogBounds>) {
+    lag::set_bounds(partitions, bounds);
+    partitions.retain(|partition| partition.bounds.is_some());
 }
 
-fn committed(group: &OffsetFetchResponseGroup) -> GroupOffsets {
-    let mut offsets = GroupOffsets::new();
-    for topic in &group.topics {
-        for partition in topic.partitions.iter().filter(|p| p.committed_offset >= 0) {
-            let place = (
-                topic.name.to_string(),
-                PartitionId::new(partition.partition_index),
-            );
-            offsets.insert(place, Offset::new(partition.committed_offset));
-        }
-    }
-    offsets
-}
-
-fn topic_names<'a>(offsets: impl IntoIterator<Item = &'a GroupOffsets>) -> BTreeSet<String> {
-    let places = offsets.into_iter().flat_map(BTreeMap::keys);
-    places.map(|(topic, _)| topic.clone()).collect_btree()
+fn topic_names<'a>(partitions: impl Iterator<Item = &'a Progress<'a>>) -> BTreeSet<String> {
+    partitions.map(|one| one.place.0.clone()).collect_btree()
 }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use chronik_client::health::counted;
+use chronik_client::lag::{self, Progress};
 use chronik_client::{
-    DescribedGroup, Fetcher, FetcherOptions, GroupMember, GroupOffsets, PartitionRange, Start, Stop,
+    DescribedGroup, Fetcher, FetcherOptions, GroupMember, PartitionRange, Start, Stop,
 };
 use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset};
 use serde_json::{Value, json};
 
-use super::{Bounds, REBALANCE_STARTED, topic_names};
+use super::{REBALANCE_STARTED, keep_existing, log_bounds, topic_names};
 use crate::api::{Call, Outcome};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
 use crate::error::ApiError;
@@ -45,17 +46,17 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     }
     let offsets = cluster.client.group_offsets(&name).await?;
-    let mut names = topic_names([&offsets]);
-    for member in &group.members {
-        names.extend(member.assigned.keys().cloned());
-    }
+    let mut read = lag::partitions(&offsets, &group.members);
+    let names = topic_names(read.iter());
+    let topics = cluster.topics(&names).await?;
     let mut unavailable = Unavailable::default();
-    let bounds = Bounds::of(call, &names, &mut unavailable).await?;
+    let bounds = log_bounds(call, &topics, &mut unavailable).await;
+    keep_existing(&mut read, &bounds);
     // After the ends: a last stable offset below an earlier end is an open transaction, not a race.
     let stable = cluster
-        .offsets(&bounds.topics, Position::LastStable, &mut unavailable)
+        .offsets(&topics, Position::LastStable, &mut unavailable)
         .await;
-    let rows = rows(&group, &offsets, &bounds, &stable);
+    let rows: Vec<_> = read.into_iter().map(|one| row(one, &stable)).collect();
     let times = Box::pin(oldest_unread(call, &rows)).await?;
     let now = call.clock.wall().as_millis();
     let partitions = rows.iter().map(|row| {
@@ -98,47 +99,21 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     }))
 }
 
-fn rows<'a>(
-    group: &'a DescribedGroup,
-    offsets: &GroupOffsets,
-    bounds: &Bounds,
-    stable: &BTreeMap<Place, i64>,
-) -> Vec<Row<'a>> {
-    let mut owners: BTreeMap<Place, _> =
-        offsets.keys().map(|at| (at.clone(), None)).collect_btree();
-    for member in &group.members {
-        for (topic, partitions) in &member.assigned {
-            owners.extend(
-                partitions
-                    .iter()
-                    .map(|id| ((topic.clone(), *id), Some(member))),
-            );
-        }
+fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<Place, i64>) -> Row<'a> {
+    let (committed, end) = (progress.committed, progress.end().map(Offset::get));
+    let held_at = stable.get(&progress.place).copied();
+    let held_at = held_at.filter(|stable| Some(*stable) < end);
+    Row {
+        // The last committed record may be followed by its marker.
+        is_held: (held_at.zip(committed))
+            .is_some_and(|(held, at)| (held - 1..=held).contains(&at.get())),
+        lag: progress.unread(),
+        start: progress.bounds.and_then(|log| log.start).map(Offset::get),
+        place: progress.place,
+        committed,
+        end,
+        member: progress.member,
     }
-    // An assignment may name topics that were deleted, or that the user may not describe.
-    owners.retain(|(topic, _), _| bounds.topics.contains_key(topic));
-    let row = |(place, member): (Place, _)| {
-        let (committed, end) = (
-            offsets.get(&place).copied(),
-            bounds.ends.get(&place).copied(),
-        );
-        let held_at = stable
-            .get(&place)
-            .copied()
-            .filter(|stable| Some(*stable) < end);
-        Row {
-            // The last committed record may be followed by its marker.
-            is_held: (held_at.zip(committed))
-                .is_some_and(|(held, at)| (held - 1..=held).contains(&at.get())),
-            lag: committed.and_then(|at| bounds.lag(&place, at)),
-            start: bounds.starts.get(&place).copied(),
-            place,
-            committed,
-            end,
-            member,
-        }
-    };
-    owners.into_iter().map(row).collect()
 }
 
 /// The timestamp of the first unread record of lagging partitions that the user may read.
@@ -244,7 +219,7 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
         ),
         (
             "no_commit",
-            "there are records, but the assigned member has never committed an offset",
+            "the assigned member has never committed an offset, so the lag counts all records",
             &|row| row.committed.is_none() && row.end > row.start,
         ),
     ];

@@ -1,16 +1,12 @@
 //! Resetting a group's offsets in two steps, so that exactly the previewed offsets are committed.
 
-use std::collections::BTreeSet;
-
 use axum::http::StatusCode;
-use chronik_client::{GroupOffsets, IfMissing};
-use chronik_types::{ErrorCode, Offset, PartitionId};
+use chronik_client::{GroupOffsets, ResetTarget};
+use chronik_types::{ErrorCode, Offset, PartitionId, Timestamp};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Bounds, topic_names};
 use crate::api::{Call, Outcome};
-use crate::cluster::{Position, Unavailable};
 use crate::error::ApiError;
 
 #[derive(Deserialize)]
@@ -34,70 +30,41 @@ enum Target {
     Shift,
 }
 
-/// Computes new offsets. One outside its partition is moved to the nearest end, as Kafka's tool does.
+/// Computes new offsets, and commits none.
 pub(in crate::api) async fn preview_reset(call: &Call) -> Outcome {
-    let (reset, cluster): (Reset, _) = (call.body()?, &call.cluster);
-    let value = match (reset.to, reset.value) {
-        (Target::Earliest | Target::Latest, _) => 0,
-        (_, Some(value)) => value,
+    let (name, reset): (_, Reset) = (call.name()?, call.body()?);
+    let target = match (reset.to, reset.value) {
+        (Target::Earliest, _) => ResetTarget::Earliest,
+        (Target::Latest, _) => ResetTarget::Latest,
+        (Target::Time, Some(ms)) => ResetTarget::Time(Timestamp::from_millis(ms)),
+        (Target::Offset, Some(offset)) => ResetTarget::Offset(offset),
+        (Target::Shift, Some(count)) => ResetTarget::Shift(count),
         (_, None) => return Err(ApiError::invalid("this target needs a `value`")),
     };
-    let committed = cluster.client.group_offsets(&call.name()?).await?;
-    let (mut places, mut names) = (Vec::new(), BTreeSet::new());
-    if let Some(name) = &reset.topic {
-        let topic = cluster.client.topic(name, IfMissing::Fail).await?;
-        places.extend(topic.partitions.keys().map(|id| (name.clone(), *id)));
-        names.insert(name.clone());
-    } else {
-        places.extend(committed.keys().cloned());
-        names = topic_names([&committed]);
-    }
-    places.retain(|(_, id)| reset.partition.is_none_or(|only| only == id.get()));
-    if places.is_empty() {
-        return Err(ApiError::invalid(
-            "no partition matches; name a topic and one of its partitions",
-        ));
-    }
-    let unavailable = &mut Unavailable::default();
-    let bounds = Bounds::of(call, &names, unavailable).await?;
-    let times = match reset.to {
-        Target::Time => {
-            cluster
-                .offsets(&bounds.topics, Position::Time(value), unavailable)
-                .await
-        }
-        _ => Default::default(),
-    };
-    let mut items = Vec::new();
-    for place in places {
-        let name = format!("{}-{}", place.0, place.1);
-        let offline = || ApiError::unavailable(format!("{name} has no leader that responds"));
-        let start = *bounds.starts.get(&place).ok_or_else(offline)?;
-        let end = *bounds.ends.get(&place).ok_or_else(offline)?;
-        let current = committed.get(&place).copied();
-        let wanted = match reset.to {
-            Target::Earliest => start,
-            Target::Latest => end,
-            Target::Time => Some(*times.get(&place).ok_or_else(offline)?)
-                .filter(|at| *at >= 0)
-                .unwrap_or(end),
-            Target::Offset => value,
-            Target::Shift => {
-                let missing = || ApiError::invalid(format!("{name} has no offset to shift"));
-                current.ok_or_else(missing)?.get().saturating_add(value)
-            }
-        };
-        let offset = wanted.max(start).min(end);
-        items.push(json!({
-            "topic": place.0,
-            "partition": place.1.get(),
-            "committed_offset": current.map(Offset::get),
-            "offset": offset,
-            "lag": end - offset,
-            "clamped": offset != wanted,
+    let only = reset.partition.map(PartitionId::new);
+    let scope = reset
+        .topic
+        .map(|topic| vec![(topic, only.map(|id| vec![id]))]);
+    let client = &call.cluster.client;
+    let mut plan = client.plan_reset(&name, scope.as_deref(), target).await?;
+    (plan.offsets).retain(|(_, id), _| only.is_none_or(|only| only == *id));
+    if plan.offsets.is_empty() {
+        return Err(ApiError::invalid(match reset.to {
+            Target::Shift => "no matching partition has a committed offset to shift",
+            _ => "no partition matches; name a topic and one of its partitions",
         }));
     }
-    Ok(json!({ "items": items }))
+    let items = plan.offsets.iter().map(|((topic, partition), planned)| {
+        json!({
+            "topic": topic,
+            "partition": partition.get(),
+            "committed_offset": planned.committed.map(Offset::get),
+            "offset": planned.offset.get(),
+            "lag": planned.lag,
+            "clamped": planned.offset.get() != planned.requested,
+        })
+    });
+    Ok(json!({ "items": items.collect::<Value>() }))
 }
 
 #[derive(Deserialize)]

@@ -1,0 +1,201 @@
+//! Plans the reset of a group's offsets, for the command and for the console. Nothing is committed here.
+//!
+//! An offset outside its partition moves to the nearest end, as in Kafka's tool.
+
+use std::collections::BTreeMap;
+
+use chronik_io::task::BoxFuture;
+use chronik_types::{Offset, PartitionId, Timestamp};
+
+use super::{Client, GroupOffsets, IfMissing, OffsetSpec};
+use crate::lag::Place;
+use crate::{ClientError, Topic};
+
+/// Where a group is to continue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ResetTarget {
+    /// At the log start.
+    Earliest,
+    /// At the high watermark.
+    Latest,
+    /// At this offset.
+    Offset(i64),
+    /// At the first record at or after this time, or else at the end.
+    Time(Timestamp),
+    /// This many offsets after the committed one. A partition without a commit is left out.
+    Shift(i64),
+}
+
+/// A topic, and those of its partitions that are reset; `None` is all of them.
+pub type ResetScope = (String, Option<Vec<PartitionId>>);
+
+/// The new offsets of a group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ResetPlan {
+    /// The partitions that are reset.
+    pub offsets: BTreeMap<Place, PlannedOffset>,
+    /// Partitions with a committed offset that are left out, because they no longer exist.
+    pub missing: Vec<Place>,
+}
+
+/// The new offset of one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PlannedOffset {
+    /// The offset that the group has now.
+    pub committed: Option<Offset>,
+    /// What the target means here; it may be outside the partition.
+    pub requested: i64,
+    /// The nearest offset that the partition has.
+    pub offset: Offset,
+    /// The group's lag after the reset.
+    pub lag: i64,
+}
+
+impl Client {
+    /// Plans a reset of the partitions in `scope`, or without one of all that the group has committed.
+    pub fn plan_reset<'a>(
+        &'a self,
+        group: &'a str,
+        scope: Option<&'a [ResetScope]>,
+        target: ResetTarget,
+    ) -> BoxFuture<'a, Result<ResetPlan, ClientError>> {
+        Box::pin(async move {
+            let committed = self.group_offsets(group).await?;
+            let mut plan = ResetPlan::default();
+            let mut wanted = Partitions::new();
+            match scope {
+                None => (wanted, plan.missing) = existing(&committed, &self.all_topics().await?),
+                Some(scope) => {
+                    for (topic, ids) in scope {
+                        let all = self.topic(topic, IfMissing::Fail).await?.partitions;
+                        let ids = ids.clone().unwrap_or_else(|| all.into_keys().collect());
+                        wanted.entry(topic.clone()).or_default().extend(ids);
+                    }
+                }
+            }
+            for (topic, mut ids) in wanted {
+                ids.sort_unstable();
+                ids.dedup();
+                let starts = self.offsets_at(&topic, &ids, OffsetSpec::Earliest).await?;
+                let found = match target {
+                    ResetTarget::Time(at) => {
+                        self.offsets_at(&topic, &ids, OffsetSpec::At(at)).await?
+                    }
+                    _ => BTreeMap::new(),
+                };
+                let ends = self.offsets_at(&topic, &ids, OffsetSpec::Latest).await?;
+                for id in ids {
+                    let place = (topic.clone(), id);
+                    let planned = starts.get(&id).zip(ends.get(&id)).and_then(|(start, end)| {
+                        let (committed, found) = (committed.get(&place), found.get(&id));
+                        target.apply(committed.copied(), found.copied(), *start..*end)
+                    });
+                    plan.offsets.extend(planned.map(|planned| (place, planned)));
+                }
+            }
+            Ok(plan)
+        })
+    }
+
+    async fn offsets_at(
+        &self,
+        topic: &str,
+        ids: &[PartitionId],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<PartitionId, Offset>, ClientError> {
+        let wanted: Vec<_> = ids.iter().map(|id| (*id, spec)).collect();
+        let mut offsets = BTreeMap::new();
+        for (id, found) in self.list_offsets(topic, &wanted).await? {
+            offsets.extend(found.map(|found| (id, found.offset)));
+        }
+        Ok(offsets)
+    }
+}
+
+impl ResetTarget {
+    /// `found` is the offset of the target's time, if a record is that new.
+    fn apply(
+        self,
+        committed: Option<Offset>,
+        found: Option<Offset>,
+        log: std::ops::Range<Offset>,
+    ) -> Option<PlannedOffset> {
+        let requested = match self {
+            Self::Earliest => log.start.get(),
+            Self::Latest => log.end.get(),
+            Self::Offset(offset) => offset,
+            Self::Time(_) => found.unwrap_or(log.end).get(),
+            Self::Shift(count) => committed?.get().saturating_add(count),
+        };
+        let offset = requested.max(log.start.get()).min(log.end.get());
+        Some(PlannedOffset {
+            committed,
+            requested,
+            offset: Offset::new(offset),
+            lag: log.end.get() - offset,
+        })
+    }
+}
+
+type Partitions = BTreeMap<String, Vec<PartitionId>>;
+
+/// The committed partitions that exist, and the others: a topic may have been deleted, or created again
+/// with fewer partitions.
+fn existing(
+    committed: &GroupOffsets,
+    topics: &BTreeMap<String, Topic>,
+) -> (Partitions, Vec<Place>) {
+    let (mut existing, mut missing) = (Partitions::new(), Vec::new());
+    for (topic, id) in committed.keys() {
+        match (topics.get(topic)).is_some_and(|found| found.partitions.contains_key(id)) {
+            true => existing.entry(topic.clone()).or_default().push(*id),
+            false => missing.push((topic.clone(), *id)),
+        }
+    }
+    (existing, missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Partition;
+
+    #[test]
+    fn a_target_outside_the_partition_moves_to_its_nearest_end() {
+        let plan = |target: ResetTarget, committed: Option<i64>| {
+            let log = Offset::new(2)..Offset::new(5);
+            let planned = target.apply(committed.map(Offset::new), None, log)?;
+            Some((planned.requested, planned.offset.get(), planned.lag))
+        };
+        assert_eq!(plan(ResetTarget::Earliest, None), Some((2, 2, 3)));
+        assert_eq!(plan(ResetTarget::Offset(99), None), Some((99, 5, 0)));
+        assert_eq!(plan(ResetTarget::Shift(-9), Some(4)), Some((-5, 2, 3)));
+        assert_eq!(plan(ResetTarget::Shift(1), None), None);
+        let future = ResetTarget::Time(Timestamp::from_millis(7));
+        assert_eq!(plan(future, Some(3)), Some((5, 5, 0)));
+    }
+
+    #[test]
+    fn committed_partitions_that_no_longer_exist_are_left_out_and_named() {
+        let partition = Partition {
+            leader: None,
+            leader_epoch: None,
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            offline: Vec::new(),
+        };
+        let smaller = Topic {
+            id: None,
+            internal: false,
+            partitions: BTreeMap::from([(PartitionId::new(0), partition)]),
+        };
+        let topics = BTreeMap::from([("smaller".to_owned(), smaller)]);
+        let places = [("gone", 0), ("smaller", 1), ("smaller", 0)];
+        let places = places.map(|(topic, id)| (topic.to_owned(), PartitionId::new(id)));
+        let committed = places.clone().map(|place| (place, Offset::new(5)));
+        let (wanted, missing) = existing(&committed.into(), &topics);
+        let first = vec![PartitionId::new(0)];
+        assert_eq!(wanted, Partitions::from([("smaller".to_owned(), first)]));
+        assert_eq!(missing, places[..2]);
+    }
+}

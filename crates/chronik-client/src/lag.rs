@@ -1,0 +1,146 @@
+//! A consumer group's lag, as the commands and the console show it.
+//!
+//! A group reads the partitions that it has committed an offset for, and those that a member owns. One
+//! without a commit counts from its log start, because the consumer's `auto.offset.reset` is unknown.
+//! Deleted records never count. Absent: the requests, which the callers make.
+
+use std::collections::BTreeMap;
+
+use chronik_types::{Offset, PartitionId};
+
+use crate::{GroupMember, GroupOffsets};
+
+/// A partition by its topic's name.
+pub type Place = (String, PartitionId);
+
+/// The ends of a partition's log. Each is `None` while no leader reports it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogBounds {
+    /// The log start offset.
+    pub start: Option<Offset>,
+    /// The high watermark.
+    pub end: Option<Offset>,
+}
+
+/// How far a group has read one partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Progress<'a> {
+    /// The partition.
+    pub place: Place,
+    /// The group's committed offset.
+    pub committed: Option<Offset>,
+    /// The member that owns the partition.
+    pub member: Option<&'a GroupMember>,
+    /// `None` if the partition does not exist, or the user may not describe it.
+    pub bounds: Option<LogBounds>,
+}
+
+impl Progress<'_> {
+    /// The high watermark, if it is known.
+    pub fn end(&self) -> Option<Offset> {
+        self.bounds?.end
+    }
+
+    /// The lag as Kafka's tools show it: negative if the committed offset is beyond the end.
+    pub fn lag(&self) -> Option<i64> {
+        let end = self.end()?;
+        // The start is requested separately, so it may be ahead of the end.
+        let start = self.bounds?.start.map(|start| start.min(end));
+        let next = self.committed.max(start)?;
+        Some(end.get().saturating_sub(next.get()))
+    }
+
+    /// The records that the group has not read; never negative.
+    pub fn unread(&self) -> Option<i64> {
+        self.lag().map(|lag| lag.max(0))
+    }
+}
+
+/// The partitions that a group reads, in order and without their bounds.
+pub fn partitions<'a>(offsets: &GroupOffsets, members: &'a [GroupMember]) -> Vec<Progress<'a>> {
+    let mut owners = BTreeMap::new();
+    owners.extend(offsets.keys().map(|place| (place.clone(), None)));
+    for member in members {
+        for (topic, ids) in &member.assigned {
+            owners.extend(ids.iter().map(|id| ((topic.clone(), *id), Some(member))));
+        }
+    }
+    let progress = |(place, member)| Progress {
+        committed: offsets.get(&place).copied(),
+        place,
+        member,
+        bounds: None,
+    };
+    owners.into_iter().map(progress).collect()
+}
+
+/// Adds the bounds of the partitions that exist.
+pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<Place, LogBounds>) {
+    for partition in partitions {
+        partition.bounds = bounds.get(&partition.place).copied();
+    }
+}
+
+/// The unread records of a group; `None` if those of an existing partition are unknown.
+pub fn total(partitions: &[Progress<'_>]) -> Option<i64> {
+    let mut existing = partitions.iter().filter(|one| one.bounds.is_some());
+    existing.try_fold(0_i64, |sum, one| Some(sum.saturating_add(one.unread()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(id: i32) -> Place {
+        ("t".to_owned(), PartitionId::new(id))
+    }
+
+    fn bounds(start: Option<i64>, end: Option<i64>) -> LogBounds {
+        LogBounds {
+            start: start.map(Offset::new),
+            end: end.map(Offset::new),
+        }
+    }
+
+    #[test]
+    fn lag_counts_from_the_commit_or_from_the_log_start_whichever_is_later() {
+        for (committed, start, end, expected) in [
+            (Some(4), Some(0), Some(10), Some(6)),
+            (Some(4), Some(7), Some(10), Some(3)),
+            (Some(4), None, Some(10), Some(6)),
+            (Some(4), Some(12), Some(10), Some(0)),
+            (Some(10), Some(0), Some(4), Some(-6)),
+            (Some(4), Some(0), None, None),
+            (None, Some(7), Some(10), Some(3)),
+            (None, None, Some(10), None),
+        ] {
+            let progress = Progress {
+                place: place(0),
+                committed: committed.map(Offset::new),
+                member: None,
+                bounds: Some(bounds(start, end)),
+            };
+            assert_eq!(progress.lag(), expected, "{progress:?}");
+        }
+    }
+
+    #[test]
+    fn the_total_has_assigned_partitions_without_a_commit_and_no_deleted_ones() {
+        let members = [GroupMember {
+            id: "m".to_owned(),
+            instance: None,
+            client_id: String::new(),
+            host: String::new(),
+            assigned: [("t".to_owned(), [0, 1, 9].map(PartitionId::new).into())].into(),
+        }];
+        let offsets = [(0, 6), (2, 99)].map(|(id, at)| (place(id), Offset::new(at)));
+        let mut read = partitions(&offsets.into(), &members);
+        let mut known =
+            BTreeMap::from([0, 1, 2, 3].map(|id| (place(id), bounds(Some(0), Some(10)))));
+        set_bounds(&mut read, &known);
+        assert_eq!(total(&read), Some(4 + 10));
+        known.insert(place(1), LogBounds::default());
+        set_bounds(&mut read, &known);
+        assert_eq!(total(&read), None);
+    }
+}
