@@ -222,9 +222,12 @@ pub(crate) fn words(error: &ClientError) -> String {
         } => format!(
             "offset {offset} is out of range for {topic}-{partition}: `chronik topic describe {topic}` shows the start and end offsets"
         ),
+        other @ ClientError::NotKafka { .. } => format!(
+            "{other}: pass the port for Kafka clients with --bootstrap HOST:PORT (a node's --listen, by default 9092)"
+        ),
         ClientError::Closed { addr, .. } if matches!(error, ClientError::Closed { .. }) => {
             format!(
-                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a Kafka listener"
+                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a Kafka listener, such as the port between nodes in --voters"
             )
         }
         _ => error.to_string(),

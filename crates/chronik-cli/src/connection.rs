@@ -18,6 +18,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
 use super::Failure;
+use super::output::note;
 use profiles::Profiles;
 pub(crate) use settings::has_variable;
 use settings::{BOOTSTRAP, COMMAND_CONFIG, Settings};
@@ -91,12 +92,23 @@ pub(crate) fn with_options(command: Command) -> Command {
 fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     let profile = args.get_one::<String>("profile");
     let profile = profile.filter(|name| !name.is_empty());
+    let has_address = args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
+    if args.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)
+        && (args.get_one::<String>(COMMAND_CONFIG)).is_some_and(String::is_empty)
+    {
+        note("chronik: warning: --command-config is empty, so no file is read");
+    }
+    // A profile describes a whole connection: it does not inherit TLS or a login from an earlier layer.
+    let complete = |profile| with_properties(profile, has_address)?.with_explicit_protocol();
     let mut settings = Settings::default();
     for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {
         if let Some(name) = profile.filter(|_| args.value_source("profile") == Some(source)) {
             settings.overlay(complete(Profiles::load()?.get(name)?)?);
         }
-        settings.overlay(with_properties(Settings::given(args, source)?)?);
+        settings.overlay(with_properties(
+            Settings::given(args, source)?,
+            has_address,
+        )?);
     }
     let has_node_file = args.try_contains_id("config").unwrap_or(false);
     if profile.is_some() || has_node_file || settings.get(COMMAND_CONFIG).is_some() {
@@ -115,17 +127,13 @@ fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     Ok(default)
 }
 
-/// A profile describes a whole connection: it does not inherit TLS or a login from an earlier layer.
-fn complete(profile: Settings) -> Result<Settings, Failure> {
-    with_properties(profile)?.with_explicit_protocol()
-}
-
 /// The settings on top of the client.properties that they name.
-fn with_properties(settings: Settings) -> Result<Settings, Failure> {
+fn with_properties(settings: Settings, has_address: bool) -> Result<Settings, Failure> {
     let Some(path) = settings.get(COMMAND_CONFIG) else {
         return Ok(settings);
     };
-    let mut file = client_properties::read(path)?;
+    let has_address = has_address || settings.get(BOOTSTRAP).is_some();
+    let mut file = client_properties::read(path, has_address)?;
     file.overlay(settings);
     Ok(file)
 }

@@ -18,9 +18,10 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 
 use self::member::Member;
 use self::printer::Printer;
+use super::epoch::parse_time_option;
 use super::format::Format;
 use super::load_test::Signals;
-use super::time::{parse_duration, parse_time};
+use super::time::parse_duration;
 use super::{Failure, Outcome, cluster, output, partitions};
 use cluster::explain;
 
@@ -83,7 +84,7 @@ pub(crate) fn command() -> Command {
                 .long("from")
                 .value_name("TIME")
                 .allow_hyphen_values(true)
-                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now"),
+                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now, or milliseconds since 1970"),
         )
         .group(ArgGroup::new("start").args(["from-beginning", "offset", "from", "last"]))
         .arg(
@@ -223,7 +224,7 @@ impl Plan {
             let Some(text) = args.get_one::<String>(name) else {
                 return Ok(None);
             };
-            let millis = parse_time(text, now).map_err(|error| format!("--{name}: {error}"))?;
+            let millis = parse_time_option(name, text, now)?;
             Ok(Some(Timestamp::from_millis(millis)))
         };
         let position = args.get_one::<Position>("offset").copied();

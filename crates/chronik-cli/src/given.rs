@@ -5,7 +5,7 @@
 //! Absent: what a setting means, which the table of `chronik-server` says.
 
 mod environment;
-pub(crate) mod file;
+mod file;
 pub(crate) mod kafka;
 mod ordinal;
 mod paths;

@@ -1,31 +1,33 @@
-//! `chronik group list|describe|reset-offsets|delete`.
+//! `chronik group list|describe|reset-offsets|delete-offsets|delete`.
 //!
 //! Absent: being a member, which `chronik consume --group` is.
 
+mod delete_offsets;
 mod describe;
+mod list;
 mod reset;
 
-use chronik_types::ErrorCode;
-use clap::{Arg, ArgAction, ArgMatches, Command};
-use serde_json::json;
+use std::time::Duration;
 
-use super::output::{self, Output, table};
-use super::{Outcome, cluster};
-use cluster::explain;
+use chronik_client::ResetScope;
+use chronik_types::{ErrorCode, PartitionId};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use super::load_test::usage;
+use super::{Failure, Outcome, cluster, output};
+
+/// How long a lag waits for a coordinator, and for the leaders of the partitions.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {
     Command::new("group")
         .about("List, describe, reset and delete consumer groups")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(
-            Command::new("list")
-                .about("List consumer groups")
-                .arg(json_flag())
-                .arg(cluster::bootstrap()),
-        )
+        .subcommand(list::command())
         .subcommand(describe::command())
         .subcommand(reset::command())
+        .subcommand(delete_offsets::command())
         .subcommand(
             Command::new("delete")
                 .about("Delete empty groups and their committed offsets")
@@ -49,9 +51,10 @@ fn json_flag() -> Arg {
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     match args.subcommand() {
-        Some(("list", args)) => cluster::run(list(args)),
+        Some(("list", args)) => cluster::run(list::run(args)),
         Some(("describe", args)) => cluster::run(describe::run(args)),
         Some(("reset-offsets", args)) => cluster::run(reset::run(args)),
+        Some(("delete-offsets", args)) => cluster::run(delete_offsets::run(args)),
         Some(("delete", args)) => cluster::run(delete(args)),
         _ => unreachable!("clap requires one of the subcommands"),
     }
@@ -62,39 +65,18 @@ fn name(args: &ArgMatches) -> String {
     name.clone()
 }
 
-async fn list(args: &ArgMatches) -> Outcome {
-    let client = cluster::connect(args).await?;
-    let groups = client.list_groups().await.map_err(explain)?;
-    let mut out = Output::new();
-    if args.get_flag("json") {
-        let groups = groups.iter().map(|group| {
-            json!({
-                "group": group.group,
-                "state": group.state,
-                "type": group.group_type,
-                "protocol_type": group.protocol_type,
-            })
-        });
-        out.json(&groups.collect::<Vec<_>>())?;
-    } else if groups.is_empty() {
-        cluster::note_hidden(&client);
-        out.line("no groups; a group is created when a consumer with a group.id connects")?;
-    } else {
-        let or_dash = |text: String| {
-            if text.is_empty() {
-                "-".to_owned()
-            } else {
-                text
-            }
-        };
-        let rows = groups.into_iter().map(|group| {
-            let kind = or_dash(group.group_type);
-            vec![group.group, group.state, kind, or_dash(group.protocol_type)]
-        });
-        let header = ["GROUP", "STATE", "TYPE", "PROTOCOL"];
-        out.line(&table(&header, &[], rows))?;
+/// Reads `TOPIC` or `TOPIC:0,2`.
+fn parse_scope(text: &str) -> Result<ResetScope, Failure> {
+    let Some((topic, numbers)) = text.rsplit_once(':') else {
+        return Ok((text.to_owned(), None));
+    };
+    let id = |number: &str| Some(PartitionId::new(number.parse::<u16>().ok()?.into()));
+    match numbers.split(',').map(id).collect() {
+        Some(ids) => Ok((topic.to_owned(), Some(ids))),
+        None => Err(usage(format!(
+            "--topic {text}: expected TOPIC or TOPIC:0,2"
+        ))),
     }
-    out.flush()
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {

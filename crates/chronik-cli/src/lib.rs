@@ -10,6 +10,7 @@ mod config;
 mod confirm;
 mod connection;
 mod consume;
+mod epoch;
 mod format;
 mod given;
 mod group;
@@ -28,7 +29,9 @@ mod record_json;
 #[cfg(test)]
 mod reference;
 mod security;
+mod spellings;
 mod start;
+mod text_file;
 mod time;
 mod tls;
 mod topic;
@@ -125,7 +128,7 @@ fn command(version: &'static str) -> Command {
 
 /// Parses and runs; every error is one line on standard error.
 pub fn run(args: Vec<OsString>, server: &Server) -> ExitCode {
-    let matches = match command(server.version).try_get_matches_from(args) {
+    let matches = match spellings::parse(command(server.version), args) {
         Ok(matches) => matches,
         Err(error) => {
             let code = if error.use_stderr() {

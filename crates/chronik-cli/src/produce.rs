@@ -1,12 +1,14 @@
 //! `chronik produce TOPIC`: lines, files or JSON from standard input become records.
 //!
 //! Keeps: exit 0 only after every record was acknowledged; otherwise the first line that was not
-//! is named, and how many others were. Reading stops at the first failure. A thread of its own
-//! reads standard input, since it blocks. Absent: transactions, and schemas.
+//! is named, and how many others were. Reading stops at the first failure.
+//! Absent: transactions, and schemas.
 
 mod input;
+mod json_objects;
+mod reader;
 
-use std::io::{BufRead, BufReader, IsTerminal};
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use chronik_client::{
@@ -24,8 +26,8 @@ use super::format::unescape;
 use super::load_test::value;
 use super::record_json::Given;
 use super::time::parse_duration;
-use super::{Failure, Outcome, cluster};
-use input::{Input, LineFormat, Piece, Place};
+use super::{Failure, Outcome, cluster, epoch};
+use input::{Input, LineFormat, Place};
 
 /// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -43,7 +45,7 @@ pub(crate) fn command() -> Command {
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
              chronik consume a --from-beginning --json | chronik produce b --json\n\
              JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
-             all fields are optional. Use key_base64 and value_base64 for binary data. \
+             all fields are optional. A number as timestamp is milliseconds since 1970. Use key_base64 and value_base64 for binary data. \
              A key or value that is an object, array, number or boolean is produced as its JSON text. \
              A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another.\n\
              Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
@@ -103,7 +105,7 @@ pub(crate) fn command() -> Command {
             Arg::new("json")
                 .long("json")
                 .action(ArgAction::SetTrue)
-                .help("Read JSON lines, in the format of `chronik consume --json`"),
+                .help("Read JSON objects in the format of `chronik consume --json`: one per line, indented, or in an array"),
         )
         .arg(
             Arg::new("null-value")
@@ -296,8 +298,8 @@ async fn send_all(
     is_failed: &watch::Receiver<bool>,
 ) -> Result<(), (Place, String)> {
     let (common, input, clock) = (Common::new(args), input(args), Clock::real());
-    let mut pieces = read(&input);
-    let mut is_first = true;
+    let mut pieces = reader::start(&input);
+    let (mut is_first, mut has_warned) = (true, false);
     while let Some(batch) = pieces.recv().await {
         for (place, piece) in batch {
             // Input after a failure is not written, because the order would not be the input's.
@@ -310,6 +312,12 @@ async fn send_all(
                 Ok(Some(given)) => given,
                 Err(reason) => return Err((place, reason)),
             };
+            if !has_warned && let Some(warning) = given.timestamp.and_then(epoch::unit_warning) {
+                has_warned = true;
+                super::output::note(&format!(
+                    "chronik: warning: {place}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
+                ));
+            }
             let sending = send(producer, topic, &common, given, now);
             // The first record waits for the topic's metadata, and later ones only for earlier records.
             let sent = match std::mem::take(&mut is_first) {
@@ -402,64 +410,6 @@ fn report(summary: Summary) -> Outcome {
             format!("{place}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
         )),
     }
-}
-
-/// Pieces of input as they come: as many as are there without waiting.
-type Pieces = mpsc::Receiver<Vec<(Place, Result<Piece, String>)>>;
-
-/// Starts a thread that reads; it ends with its input, or when nobody wants more.
-fn read(input: &Input) -> Pieces {
-    let (sender, pieces) = mpsc::channel(4);
-    match input {
-        Input::Lines(_) => {
-            std::thread::spawn(move || read_lines(&sender));
-        }
-        Input::Files(paths) => {
-            let paths = paths.clone();
-            std::thread::spawn(move || {
-                for path in paths {
-                    let piece =
-                        std::fs::read(&path).map_err(|error| format!("cannot read: {error}"));
-                    if sender
-                        .blocking_send(vec![(Place::File(path), piece)])
-                        .is_err()
-                    {
-                        return;
-                    }
-                }
-            });
-        }
-    }
-    pieces
-}
-
-fn read_lines(sender: &mpsc::Sender<Vec<(Place, Result<Piece, String>)>>) {
-    const AT_ONCE: usize = 1000;
-    let mut stdin = BufReader::with_capacity(1 << 18, std::io::stdin());
-    let mut pieces = Vec::new();
-    for number in 1.. {
-        let mut line = Vec::new();
-        let piece = match stdin.read_until(b'\n', &mut line) {
-            Ok(0) => break,
-            Ok(_) if number == 1 && line == input::BOM => break,
-            Ok(_) if number == 1 && line.starts_with(input::BOM) => {
-                Ok(input::without_line_end(line.split_off(input::BOM.len())))
-            }
-            Ok(_) => Ok(input::without_line_end(line)),
-            Err(error) => Err(format!("cannot read standard input: {error}")),
-        };
-        let ends = piece.is_err();
-        pieces.push((Place::Line(number), piece));
-        // The next read might wait for somebody to type.
-        let waits = !stdin.buffer().contains(&b'\n');
-        if waits || ends || pieces.len() >= AT_ONCE {
-            let full = std::mem::take(&mut pieces);
-            if sender.blocking_send(full).is_err() || ends {
-                return;
-            }
-        }
-    }
-    let _ = sender.blocking_send(pieces);
 }
 
 #[cfg(test)]

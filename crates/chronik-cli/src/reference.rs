@@ -13,7 +13,11 @@ the Kafka protocol version and the disk format. Errors go to standard error.
 
 - A **duration** is an integer with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
 - A **time** is RFC 3339 (`2026-11-21T16:00:00Z`), a date (`2026-11-21`, meaning 00:00), `now`, or a duration before
-  now (`-15m`). Without a time zone it is UTC.
+  now (`-15m`). Without a time zone it is UTC. `--from`, `--to` of `consume`, and `--before` also take milliseconds since 1970.
+- A **name** may be given as an option, as for Kafka's tools: `consume --topic orders`, `group describe --group billing`.
+  `chronik topic produce` and `chronik topic consume` are the same as `chronik produce` and `chronik consume`.
+- A **text file** or standard input may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and may have CRLF line ends.
+  A configuration file may also be ISO 8859-1. Binary input, `produce --file`, PKCS#12 and JKS stores and cluster secrets keep their bytes.
 ";
 
 const ENVIRONMENT: &str = "

@@ -48,8 +48,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 }
 
 fn read(path: &str) -> Result<Report, Failure> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| usage(format!("cannot read {path}: {error}")))?;
+    let text = crate::text_file::read(path, chronik_io::text::decode).map_err(usage)?;
     Report::from_json(&text).map_err(|error| {
         usage(format!(
             "{path} is not a result of `chronik bench --json`: {error}"

@@ -6,7 +6,6 @@
 //! Absent: anything of a cluster's own, which `chronik config set` keeps.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use chronik_io::ExitCode;
 use chronik_settings::{
@@ -15,7 +14,7 @@ use chronik_settings::{
 use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};
-use super::super::given::{self, Given, file, properties};
+use super::super::given::{self, Given, properties};
 use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
@@ -41,7 +40,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let path: &String = args.get_one("FILE").expect("clap requires the file");
     let usage = |text: String| Failure::new(ExitCode::Usage, text);
-    let text = file::read_text(Path::new(path)).map_err(usage)?;
+    let text = crate::text_file::read(path, chronik_io::text::decode_config).map_err(usage)?;
     let imported = import(
         &text,
         given::from_flags(args),

@@ -124,7 +124,9 @@ fn disabled(code: ErrorCode) -> Option<&'static str> {
 fn topic_operation(api: ApiKey) -> &'static str {
     match api {
         ApiKey::Produce => "write",
-        ApiKey::Fetch | ApiKey::OffsetCommit | ApiKey::DescribeProducers => "read",
+        ApiKey::Fetch | ApiKey::OffsetCommit | ApiKey::OffsetDelete | ApiKey::DescribeProducers => {
+            "read"
+        }
         ApiKey::CreateTopics => "create",
         ApiKey::DeleteTopics | ApiKey::DeleteRecords => "delete",
         ApiKey::CreatePartitions => "alter",
@@ -141,7 +143,7 @@ fn group_operation(api: ApiKey) -> &'static str {
         | ApiKey::Heartbeat
         | ApiKey::LeaveGroup
         | ApiKey::OffsetCommit => "read",
-        ApiKey::DeleteGroups => "delete",
+        ApiKey::DeleteGroups | ApiKey::OffsetDelete => "delete",
         ApiKey::DescribeConfigs => "describe-configs",
         ApiKey::IncrementalAlterConfigs => "alter-configs",
         _ => "describe",

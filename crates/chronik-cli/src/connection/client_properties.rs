@@ -1,12 +1,16 @@
 //! Reads the connection settings of a Kafka `client.properties`, in the spellings of the Java client
 //! and of librdkafka. Other properties, such as those of producers, are ignored.
 
+mod ineffective;
+
 use std::collections::BTreeMap;
 
-use super::super::Failure;
+use chronik_io::text::decode_config;
+
 use super::super::given::properties;
 use super::super::load_test::usage;
 use super::super::output::note;
+use super::super::{Failure, text_file};
 use super::secret;
 use super::settings::{self as s, Settings};
 
@@ -50,6 +54,15 @@ const SETTINGS: [(&str, &str); 30] = [
     ("ssl.cipher.suites", s::CIPHER_SUITES),
 ];
 
+/// The properties that [`translate`] reads by themselves.
+const OTHER_PROPERTIES: [&str; 5] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.header.urlencode",
+    "ssl.endpoint.identification.algorithm",
+    "enable.ssl.certificate.verification",
+];
+
 /// Properties that restrict a connection, and which this client does not apply.
 const UNSUPPORTED: [&str; 3] = [
     "ssl.crl.location",
@@ -57,16 +70,18 @@ const UNSUPPORTED: [&str; 3] = [
     "sasl.client.callback.handler.class",
 ];
 
-pub(super) fn read(path: &str) -> Result<Settings, Failure> {
-    let bytes = secret::read_file(path, "the client configuration")?;
-    // Java reads these files as Latin-1.
-    let latin1 = |bytes: Vec<u8>| -> String { bytes.into_iter().map(char::from).collect() };
-    let text = String::from_utf8(bytes).unwrap_or_else(|error| latin1(error.into_bytes()));
+/// `has_address` says whether the command names its brokers elsewhere.
+pub(super) fn read(path: &str, has_address: bool) -> Result<Settings, Failure> {
+    let text = text_file::read(path, decode_config).map_err(usage)?;
     let given = properties::parse(&text);
     for name in UNSUPPORTED.iter().filter(|name| given.contains_key(**name)) {
         note(&format!("chronik: warning: {name} in {path} is ignored"));
     }
-    let settings = translate(&given).map_err(|reason| usage(format!("{path}: {reason}")))?;
+    let invalid = |reason| usage(format!("{path}: {reason}"));
+    let settings = translate(&given).map_err(invalid)?;
+    for warning in ineffective::check(&given, has_address).map_err(invalid)? {
+        note(&format!("chronik: warning: {path}: {warning}"));
+    }
     if settings.has_secret() {
         secret::warn_if_world_readable(path);
     }

@@ -14,11 +14,12 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use chronik_io::text::decode_config;
 use serde::{Deserialize, Serialize};
 
 use super::super::load_test::{failure, usage};
 use super::super::output::note;
-use super::super::{Failure, Outcome};
+use super::super::{Failure, Outcome, text_file};
 use super::settings::Settings;
 
 /// The content of the file.
@@ -46,7 +47,7 @@ impl Profiles {
             return Ok(Self::default());
         };
         let invalid = |reason: String| usage(format!("{}: {reason}", path.display()));
-        let text = fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+        let text = text_file::read(&path, decode_config).map_err(usage)?;
         // The parser's message would quote the line, which may hold a password.
         let file: Self = toml::from_str(&text).map_err(|error| {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];

@@ -1,29 +1,15 @@
 //! Reads passwords and tokens from files, variables and the terminal. No message repeats them.
 
 use std::env::VarError;
-use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 
 use chronik_client::Secret;
+use chronik_io::text::decode_secret;
 
-use super::super::Failure;
 use super::super::load_test::usage;
 use super::super::output::note;
+use super::super::{Failure, text_file};
 use super::settings::Settings;
-
-/// Far more than a trust store or a properties file needs; a path like `/dev/zero` ends here.
-const FILE_BYTES_MAX: u64 = 4 << 20;
-
-/// The content of a file; `what` names its purpose in an error.
-pub(super) fn read_file(path: &str, what: &str) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|f| f.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read {
-        Ok(size) if size as u64 <= FILE_BYTES_MAX => Ok(bytes),
-        Ok(_) => Err(usage(format!("{what} {path} is larger than 4 MiB"))),
-        Err(error) => Err(usage(format!("cannot read {what} {path}: {error}"))),
-    }
-}
 
 /// Warns if every user of the machine can read a file that contains a secret.
 pub(super) fn warn_if_world_readable(path: &str) {
@@ -36,13 +22,9 @@ pub(super) fn warn_if_world_readable(path: &str) {
 
 /// The text of a file without a byte order mark and final line ends.
 pub(crate) fn from_file(path: &str) -> Result<Secret, Failure> {
-    let text = String::from_utf8(read_file(path, "the secret in")?);
-    let text = text.map_err(|_| usage(format!("{path} is not UTF-8 text")))?;
+    let text = text_file::read(path, decode_secret).map_err(usage)?;
     warn_if_world_readable(path);
-    match text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n'])
-    {
+    match text.as_str() {
         "" => Err(usage(format!("{path} is empty"))),
         text => Ok(Secret::new(text)),
     }

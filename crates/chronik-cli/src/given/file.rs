@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use chronik_io::text::decode_config;
 use chronik_settings::Source;
 
 use super::{Given, properties};
+use crate::text_file;
 
 /// The settings of a file, under the names that it uses.
 #[derive(Default)]
@@ -18,7 +20,7 @@ impl ConfigFile {
     /// names may be written as dotted keys or as tables.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
-        let text = read_text(path)?;
+        let text = text_file::read(path, decode_config)?;
         let has_extension = |name: &str| path.extension().is_some_and(|end| end == name);
         let table = match text.parse::<toml::Table>() {
             _ if has_extension("properties") => return Ok(Self::of_properties(&text)),
@@ -53,36 +55,6 @@ impl ConfigFile {
                 .collect(),
             is_properties: true,
         }
-    }
-}
-
-/// A text file with line feeds and without a byte order mark.
-pub(crate) fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = std::fs::read(path);
-    let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    let text = decode(&bytes).replace("\r\n", "\n").replace('\r', "\n");
-    match text.contains('\0') {
-        true => Err(format!(
-            "{} is not a text file; save it as UTF-8",
-            path.display()
-        )),
-        false => Ok(text),
-    }
-}
-
-/// UTF-16 with a byte order mark, UTF-8, or else ISO 8859-1, which is the encoding of Java properties.
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks::<2>().0.iter().copied().map(unit);
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match std::str::from_utf8(rest) {
-            Ok(text) => text.to_owned(),
-            Err(_) => rest.iter().copied().map(char::from).collect(),
-        },
     }
 }
 
@@ -136,14 +108,6 @@ fn flatten(prefix: &str, table: &toml::Table, given: &mut Given) -> Result<(), S
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_encodings_of_windows_editors_and_of_java_are_read() {
-        assert_eq!(decode(b"\xef\xbb\xbfa=\xc3\xa9"), "a=\u{e9}");
-        assert_eq!(decode(b"\xff\xfea\0=\0\xe9\0"), "a=\u{e9}");
-        assert_eq!(decode(b"\xfe\xff\0a\0=\0\xe9"), "a=\u{e9}");
-        assert_eq!(decode(b"a=\xe9"), "a=\u{e9}");
-    }
 
     #[test]
     fn a_brokers_file_is_told_from_toml_with_a_mistake() {

@@ -4,22 +4,19 @@
 //! ends need the leaders of what the group reads: all else is told without these.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets, OffsetSpec};
+use chronik_client::lag::{self, Progress};
+use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets};
 use chronik_io::ExitCode;
-use chronik_types::{CollectBTree, Offset, PartitionId};
+use chronik_types::{CollectBTree, Offset};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::super::output::{Output, printable, table};
 use super::super::{Failure, Outcome, cluster};
-use super::{json_flag, missing, name};
+use super::{ANSWER_MAX, json_flag, missing, name};
 use crate::time::rfc3339;
 use cluster::explain;
-
-/// How long the leaders of what the group reads may take to tell its ends.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn command() -> Command {
     let part = |name: &'static str, help: &'static str| {
@@ -41,35 +38,10 @@ pub(super) fn command() -> Command {
         .arg(cluster::bootstrap())
 }
 
-/// A partition that a group reads.
-struct Row {
-    topic: String,
-    partition: PartitionId,
-    committed: Option<Offset>,
-    /// Not known of a partition that is no longer there, and while its leader does not answer or nobody
-    /// leads it.
-    end: Option<Offset>,
-    /// The log start offset; requested only where the group is behind.
-    start: Option<Offset>,
-    member: Option<String>,
-}
-
-impl Row {
-    /// Below 0 if the group has committed more than there is, as Kafka's tools show it. Deleted records
-    /// do not count.
-    fn lag(&self) -> Option<i64> {
-        let (committed, end) = (self.committed?, self.end?);
-        let next = self
-            .start
-            .map_or(committed, |start| committed.max(start.min(end)));
-        Some(end.get().saturating_sub(next.get()))
-    }
-}
-
 /// What is shown of a group beside its state.
 struct Shown<'a> {
     members: Option<&'a [GroupMember]>,
-    rows: Option<Vec<Row>>,
+    rows: Option<Vec<Progress<'a>>>,
     events: Option<&'a [GroupEvent]>,
 }
 
@@ -87,7 +59,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let shown = Shown {
         members: (is_whole || with_members || with_events).then_some(&described.members[..]),
         rows: match is_whole {
-            true => Some(rows(&client, &described, offsets).await),
+            true => Some(rows(&client, &described, &offsets).await),
             false => None,
         },
         events: match with_events {
@@ -104,60 +76,16 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     out.flush()
 }
 
-async fn rows(client: &Client, described: &DescribedGroup, offsets: GroupOffsets) -> Vec<Row> {
-    let mut found: BTreeMap<(String, PartitionId), Row> = BTreeMap::new();
-    let row = |topic: &str, partition| Row {
-        topic: topic.to_owned(),
-        partition,
-        committed: None,
-        end: None,
-        start: None,
-        member: None,
-    };
-    for ((topic, partition), offset) in offsets {
-        let mut row = row(&topic, partition);
-        row.committed = Some(offset);
-        found.insert((topic, partition), row);
-    }
-    for member in &described.members {
-        for (topic, partitions) in &member.assigned {
-            for partition in partitions {
-                let key = (topic.clone(), *partition);
-                let row = found.entry(key).or_insert_with(|| row(topic, *partition));
-                row.member = Some(member.id.clone());
-            }
-        }
-    }
-    let places = found.keys().cloned().collect_btree();
-    for (place, end) in client.ends(places, ANSWER_MAX).await {
-        if let Some(row) = found.get_mut(&place) {
-            row.end = Some(end);
-        }
-    }
-    let mut rows: Vec<Row> = found.into_values().collect();
-    // A leader that fails now leaves the lag counted from the committed offset.
-    let _ = tokio::time::timeout(ANSWER_MAX, add_starts(client, &mut rows)).await;
+async fn rows<'a>(
+    client: &Client,
+    described: &'a DescribedGroup,
+    offsets: &GroupOffsets,
+) -> Vec<Progress<'a>> {
+    let mut rows = lag::partitions(offsets, &described.members);
+    let places = rows.iter().map(|row| row.place.clone()).collect_btree();
+    let bounds = client.log_bounds(places, ANSWER_MAX).await;
+    lag::set_bounds(&mut rows, &bounds);
     rows
-}
-
-/// `rows` are sorted by topic.
-async fn add_starts(client: &Client, rows: &mut [Row]) {
-    for rows in rows.chunk_by_mut(|a, b| a.topic == b.topic) {
-        let behind = rows
-            .iter()
-            .filter(|row| row.lag().is_some_and(|lag| lag > 0));
-        let wanted: Vec<_> = behind
-            .map(|row| (row.partition, OffsetSpec::Earliest))
-            .collect();
-        let starts = client
-            .list_offsets(&rows[0].topic, &wanted)
-            .await
-            .unwrap_or_default();
-        for row in rows {
-            let start = starts.get(&row.partition).copied().flatten();
-            row.start = start.map(|start| start.offset);
-        }
-    }
 }
 
 /// What the coordinator remembers of the group.
@@ -193,12 +121,12 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
     if let Some(rows) = &shown.rows {
         let rows = rows.iter().map(|row| {
             json!({
-                "topic": row.topic,
-                "partition": row.partition.get(),
+                "topic": row.place.0,
+                "partition": row.place.1.get(),
                 "offset": row.committed.map(Offset::get),
-                "end": row.end.map(Offset::get),
+                "end": row.end().map(Offset::get),
                 "lag": row.lag(),
-                "member": row.member,
+                "member": row.member.map(|member| &member.id),
             })
         });
         page["partitions"] = rows.collect::<Vec<_>>().into();
@@ -242,6 +170,12 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
     if let Some(rows) = shown.rows.as_ref().filter(|rows| !rows.is_empty()) {
         out.line("")?;
         out.line(&table_of_partitions(rows))?;
+        if rows
+            .iter()
+            .any(|row| row.committed.is_none() && row.lag() > Some(0))
+        {
+            out.line("without a committed offset, the lag counts from the start of the partition")?;
+        }
         if let Some(advice) = advice(described, rows) {
             out.line(&advice)?;
         }
@@ -279,16 +213,16 @@ fn table_of_members(members: &[GroupMember]) -> String {
     table(&header, &[4], members)
 }
 
-fn table_of_partitions(rows: &[Row]) -> String {
+fn table_of_partitions(rows: &[Progress<'_>]) -> String {
     let rows = rows.iter().map(|row| {
         let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
         vec![
-            row.topic.clone(),
-            row.partition.to_string(),
+            row.place.0.clone(),
+            row.place.1.to_string(),
             or_dash(number(row.committed)),
-            or_dash(number(row.end)),
+            or_dash(number(row.end())),
             or_dash(row.lag().map(|lag| lag.to_string())),
-            or_dash(row.member.clone()),
+            or_dash(row.member.map(|member| member.id.clone())),
         ]
     });
     let header = [
@@ -304,12 +238,12 @@ fn table_of_partitions(rows: &[Row]) -> String {
 
 /// What becomes of partitions of which the group has committed more than there is, and the command that makes
 /// it read them from the start. Only these are reset, and in the cluster that was asked.
-fn advice(described: &DescribedGroup, rows: &[Row]) -> Option<String> {
+fn advice(described: &DescribedGroup, rows: &[Progress<'_>]) -> Option<String> {
     let mut beyond: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let is_beyond = |row: &&Row| row.lag().is_some_and(|lag| lag < 0);
+    let is_beyond = |row: &&Progress<'_>| row.lag().is_some_and(|lag| lag < 0);
     for row in rows.iter().filter(is_beyond) {
-        let of_topic = beyond.entry(&row.topic).or_default();
-        of_topic.push(row.partition.to_string());
+        let of_topic = beyond.entry(&row.place.0).or_default();
+        of_topic.push(row.place.1.to_string());
     }
     let count: usize = beyond.values().map(Vec::len).sum();
     let partitions = match count {
@@ -329,26 +263,21 @@ fn advice(described: &DescribedGroup, rows: &[Row]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_client::lag::LogBounds;
+    use chronik_types::PartitionId;
+
     use super::*;
 
-    fn row(topic: &str, partition: i32, committed: Option<i64>, end: Option<i64>) -> Row {
-        Row {
-            topic: topic.to_owned(),
-            partition: PartitionId::new(partition),
+    fn row(topic: &str, id: i32, committed: Option<i64>, end: Option<i64>) -> Progress<'static> {
+        Progress {
+            place: (topic.to_owned(), PartitionId::new(id)),
             committed: committed.map(Offset::new),
-            end: end.map(Offset::new),
-            start: None,
             member: None,
+            bounds: Some(LogBounds {
+                start: None,
+                end: end.map(Offset::new),
+            }),
         }
-    }
-
-    #[test]
-    fn a_partition_without_commit_or_end_has_no_lag_and_one_with_fewer_records_a_negative_one() {
-        let lag = |committed, end| row("t", 0, committed, end).lag();
-        assert_eq!(lag(None, Some(10)), None);
-        assert_eq!(lag(Some(4), None), None);
-        assert_eq!(lag(Some(4), Some(10)), Some(6));
-        assert_eq!(lag(Some(10), Some(4)), Some(-6));
     }
 
     #[test]

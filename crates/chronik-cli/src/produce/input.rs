@@ -5,9 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::super::record_json::{self, Given};
-
-/// The UTF-8 byte order mark, with which Windows editors begin a file.
-pub(super) const BOM: &[u8] = b"\xef\xbb\xbf";
+use super::json_objects::without_position;
 
 /// Where records come from.
 pub(super) enum Input {
@@ -30,7 +28,7 @@ pub(super) enum LineFormat {
     Json,
 }
 
-/// A line without its end, or a file.
+/// A line without its end, a JSON object, or a file.
 pub(super) type Piece = Vec<u8>;
 
 /// Where a piece comes from, for people.
@@ -52,7 +50,7 @@ impl fmt::Display for Place {
 }
 
 impl Input {
-    /// The record of a piece; `None` for a blank line where JSON or a key is expected.
+    /// The record of a piece; `None` for a blank line where a key is expected.
     pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<Given>, String> {
         let value = |bytes: &[u8]| Given {
             value: Some(Bytes::copy_from_slice(bytes)),
@@ -60,18 +58,8 @@ impl Input {
         };
         match self {
             Self::Files(_) => Ok(Some(value(piece))),
-            Self::Lines(LineFormat::Json) if piece.trim_ascii().is_empty() => Ok(None),
-            Self::Lines(LineFormat::Json) => {
-                // Concatenated files have a byte order mark on later lines too.
-                let line = piece.strip_prefix(BOM).unwrap_or(piece);
-                if !line.trim_ascii_start().starts_with(b"{") {
-                    return Err(
-                        r#"with --json, each line is a record such as {"value": "text"}"#
-                            .to_owned(),
-                    );
-                }
-                record_json::read(line, now).map(Some)
-            }
+            Self::Lines(LineFormat::Json) => (record_json::read(piece, now).map(Some))
+                .map_err(|error| without_position(&error).to_owned()),
             Self::Lines(LineFormat::Text { separator, null }) => {
                 let (key, rest) = match separator {
                     None => (None, piece),
@@ -100,17 +88,6 @@ fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> 
         .windows(separator.len())
         .position(|window| window == separator)?;
     Some((&bytes[..at], &bytes[at + separator.len()..]))
-}
-
-/// Takes the line end off, of either kind.
-pub(super) fn without_line_end(mut line: Vec<u8>) -> Vec<u8> {
-    if line.last() == Some(&b'\n') {
-        line.pop();
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-    }
-    line
 }
 
 #[cfg(test)]
@@ -159,26 +136,5 @@ mod tests {
             read(&input, "NULL:NULLS"),
             (Some("NULL".into()), Some("NULLS".into()))
         );
-    }
-
-    #[test]
-    fn blank_lines_between_json_are_no_records() {
-        let input = Input::Lines(LineFormat::Json);
-        assert_eq!(input.record(b" \t", 0), Ok(None));
-        assert!(input.record(b"{}", 0).unwrap().is_some());
-        assert!(input.record(b"text", 0).unwrap_err().contains("--json"));
-    }
-
-    #[test]
-    fn line_ends_of_both_kinds_are_taken_off() {
-        for (line, expected) in [
-            ("a\n", "a"),
-            ("a\r\n", "a"),
-            ("a\r", "a\r"),
-            ("a", "a"),
-            ("\n", ""),
-        ] {
-            assert_eq!(without_line_end(line.into()), expected.as_bytes());
-        }
     }
 }

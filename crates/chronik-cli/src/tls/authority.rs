@@ -57,7 +57,9 @@ impl Authority {
         let ours = Certificate::parse(&der).and_then(|parsed| {
             let name = parsed.subject().strip_prefix("CN=")?.to_owned();
             let is_ours = name.starts_with(NAME_PREFIX) && !name.contains(',');
-            let key = KeyPair::try_from(&PrivateKeyDer::from_pem_file(key).ok()?).ok()?;
+            let pem = crate::text_file::read(key, chronik_io::text::decode_config).ok()?;
+            let key =
+                KeyPair::try_from(&PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?).ok()?;
             is_ours.then(|| (name, key, parsed.not_after()))
         });
         let shown = certificate.display();

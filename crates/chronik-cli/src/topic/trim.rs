@@ -9,9 +9,9 @@ use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::cluster::{self, explain};
+use super::super::epoch::parse_time_option;
 use super::super::load_test::{failure, flag, option, usage};
 use super::super::output::{self, table};
-use super::super::time::parse_time;
 use super::super::{Failure, Outcome, partitions};
 
 pub(super) fn command() -> Command {
@@ -56,8 +56,8 @@ struct Trim {
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let now = Clock::real().wall().as_millis();
     let before = args.get_one::<String>("before");
-    let before = before.map(|text| parse_time(text, now)).transpose();
-    let before = before.map_err(|error| usage(format!("--before: {error}")))?;
+    let before = before.map(|text| parse_time_option("before", text, now));
+    let before = before.transpose().map_err(usage)?;
     cluster::run(trim(args, before.map(Timestamp::from_millis)))
 }
 

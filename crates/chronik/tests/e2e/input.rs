@@ -1,5 +1,7 @@
 //! The commands with the input that editors, pipes and people give them.
 
+mod encodings;
+
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 

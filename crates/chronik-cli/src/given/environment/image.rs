@@ -4,10 +4,12 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use chronik_io::text::decode_secret;
 use chronik_settings::Source;
 
 use super::{escapes, kafka_name};
 use crate::given::{Given, kafka, properties};
+use crate::text_file;
 
 const SECRETS: &str = "/etc/kafka/secrets";
 /// The settings that each say where a store is.
@@ -83,8 +85,10 @@ fn add_stores(
         }
         let path = directory.join(file);
         let value = match is_location {
-            true => path.metadata().map(|_| path.display().to_string()),
-            false => std::fs::read_to_string(&path).map(|text| text.trim().to_owned()),
+            true => (path.metadata())
+                .map(|_| path.display().to_string())
+                .map_err(|error| error.to_string()),
+            false => text_file::read_unnamed(&path, decode_secret).map(|text| text.trim().into()),
         };
         match value {
             Ok(value) => given.push((setting.to_owned(), value, Source::KafkaEnvironment)),

@@ -1,4 +1,4 @@
-//! `chronik group list|describe|reset-offsets|delete` against a node.
+//! `chronik group list|describe|reset-offsets|delete-offsets|delete` against a node.
 
 use std::process::Command;
 
@@ -77,15 +77,16 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
 
     let (_, text) = group(&node, &["list"]);
     assert!(
-        has_row(&text, &["GROUP", "STATE", "TYPE", "PROTOCOL"]),
+        has_row(&text, &["GROUP", "STATE", "TYPE", "PROTOCOL", "LAG"]),
         "{text}"
     );
     assert!(
-        has_row(&text, &["billing", "Empty", "classic", "consumer"]),
+        has_row(&text, &["billing", "Empty", "classic", "consumer", "2"]),
         "{text}"
     );
     let listed = json!({
         "group": "billing", "state": "Empty", "type": "classic", "protocol_type": "consumer",
+        "lag": 2,
     });
     assert_eq!(told(&node, &["list"]), json!([listed]));
 
@@ -272,4 +273,62 @@ async fn lag_does_not_count_records_below_the_log_start() {
     assert!(node.get("/groups").contains("\"lag\":1"));
     let lag = "chronik_group_lag{group=\"billing\",topic=\"read\",partition=\"0\"}";
     assert_eq!(node.metrics().value(lag), Some(1.0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_includes_an_assigned_partition_without_a_commit_in_the_commands_and_the_console() {
+    // Version 0, one topic "read", its partitions 0 and 1, no further data.
+    const BOTH: &[u8] = b"\0\0\0\0\0\x01\0\x04read\0\0\0\x02\0\0\0\0\0\0\0\x01\xff\xff\xff\xff";
+    let dir = data_dir();
+    let node = start(&dir);
+    let connection = connect(&node).await;
+    node.run("topic create read --partitions 2", "");
+    node.run("produce read --partition 0", &"v\n".repeat(5));
+    node.run("produce read --partition 1", &"v\n".repeat(40));
+    node.run("topic trim read --partition 1 --offset 10", "");
+    let (member, generation) = join_and_take(&connection, "g", Bytes::from_static(BOTH)).await;
+    let member = member.as_str();
+    let who = As { generation, member };
+    assert_eq!(commit(&connection, "g", who, "read", 3).await, "NONE");
+
+    let console = |path| -> Value {
+        let response = node.0.get(path).unwrap();
+        serde_json::from_str(response.body()).unwrap()
+    };
+    for described in [
+        told(&node, &["describe", "g"]),
+        console("/api/v1/group?name=g"),
+    ] {
+        let lags = [0, 1].map(|id| described["partitions"][id]["lag"].clone());
+        assert_eq!(lags, [2, 30], "{described}");
+    }
+    assert_eq!(told(&node, &["list"])[0]["lag"], 32);
+    assert_eq!(console("/api/v1/groups")["items"][0]["lag"], 32);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_offsets_of_one_topic_are_deleted_and_the_others_stay() {
+    let dir = data_dir();
+    let node = start(&dir);
+    let connection = connect(&node).await;
+    read_three_of_five(&connection, "g").await;
+    create_topic(&connection, "kept", &[]).await;
+    node.run("group reset-offsets g --topic kept --to 0 --execute", "");
+    let delete = ["delete-offsets", "g", "--topic", "read"];
+    let (_, text) = group(&node, &[&delete[..], &["--dry-run"]].concat());
+    assert!(has_row(&text, &["read", "0", "3"]), "{text}");
+    assert_eq!(committed(&connection, "g", "read").await, 3);
+
+    let row = json!({"topic": "read", "partition": 0, "offset": 3});
+    assert_eq!(told(&node, &delete)["offsets"], json!([row]));
+    assert_eq!(committed(&connection, "g", "read").await, -1);
+    assert_eq!(committed(&connection, "g", "kept").await, 0);
+    let (code, text) = group(&node, &delete);
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("no committed offsets for read"), "{text}");
+
+    join_alone(&connection, "g").await;
+    let (code, text) = group(&node, &["delete-offsets", "g", "--topic", "kept:0"]);
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("group g has active members"), "{text}");
 }

@@ -1,0 +1,73 @@
+//! `chronik group delete-offsets`: deletes a group's committed offsets for one topic, with OffsetDelete.
+//!
+//! It prints the deleted offsets, with which `reset-offsets` can restore them.
+
+use chronik_types::ErrorCode;
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use super::super::load_test::{failure, flag, option, value};
+use super::super::output::{self, table};
+use super::super::{Outcome, cluster};
+use super::{json_flag, name, parse_scope};
+
+pub(super) fn command() -> Command {
+    Command::new("delete-offsets")
+        .about("Delete a group's committed offsets for one topic")
+        .after_help("Example: chronik group delete-offsets billing --topic old-orders")
+        .arg(
+            Arg::new("NAME")
+                .required(true)
+                .help("Group ID; no member may be subscribed to the topic"),
+        )
+        .arg(
+            option(
+                "topic",
+                "TOPIC[:PARTITION,...]",
+                "Topic whose offsets to delete, optionally only those of the listed partitions",
+            )
+            .required(true),
+        )
+        .arg(flag("dry-run", "Show the offsets, and delete nothing"))
+        .arg(json_flag())
+        .arg(cluster::bootstrap())
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let (group, scope): (_, String) = (name(args), value(args, "topic"));
+    let (topic, chosen) = parse_scope(&scope)?;
+    let client = cluster::connect(args).await?;
+    let offsets = client.group_offsets(&group).await;
+    let mut offsets = offsets.map_err(cluster::explain)?;
+    offsets
+        .retain(|(of, id), _| *of == topic && chosen.as_ref().is_none_or(|ids| ids.contains(id)));
+    if offsets.is_empty() {
+        return Err(failure(format!(
+            "group {group} has no committed offsets for {scope}: `chronik group describe {group}` lists its offsets"
+        )));
+    }
+    let is_dry_run = args.get_flag("dry-run");
+    if !is_dry_run {
+        let ids: Vec<_> = offsets.keys().map(|(_, id)| *id).collect();
+        let deleted = client.delete_group_offsets(&group, &topic, &ids).await;
+        deleted.map_err(|error| match error.code() {
+            Some(ErrorCode::GroupSubscribedToTopic | ErrorCode::NonEmptyGroup) => failure(format!(
+                "group {group} has active members that may read {topic}: stop them, or remove the topic from their subscription"
+            )),
+            _ => cluster::explain(error),
+        })?;
+    }
+    let rows = offsets.iter().map(|((topic, id), offset)| {
+        json!({ "topic": topic, "partition": id.get(), "offset": offset.get() })
+    });
+    let json =
+        json!({ "group": group, "deleted": !is_dry_run, "offsets": rows.collect::<Vec<_>>() });
+    let rows = (offsets.iter())
+        .map(|((topic, id), offset)| vec![topic.clone(), id.to_string(), offset.to_string()]);
+    let table = table(&["TOPIC", "PARTITION", "OFFSET"], &[1, 2], rows);
+    let outcome = match is_dry_run {
+        true => "dry run, nothing was deleted",
+        false => "deleted these offsets",
+    };
+    output::result(args, &json, &format!("{table}\n{outcome}"))
+}

@@ -1,0 +1,273 @@
+//! Command lines as users of other Kafka tools write them.
+//!
+//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For
+//! other forms, the error names the right one. Both apply only to what would otherwise be an error.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Command};
+
+const TOPIC: &[&str] = &["--topic", "--topics", "-t", "--name"];
+
+/// A command, its positional argument, and the options that stand for that argument.
+const NAME_OPTIONS: [(&str, &str, &[&str]); 8] = [
+    ("produce", "TOPIC", TOPIC),
+    ("consume", "TOPIC", TOPIC),
+    ("topic", "NAME", TOPIC),
+    ("cluster", "TOPIC", TOPIC),
+    ("cluster", "NODE", &["--node", "--node-id", "--broker"]),
+    ("group", "NAME", &["--group", "-g", "--name"]),
+    ("user", "NAME", &["--user", "--username", "--name"]),
+    ("txn", "ID", &["--transactional-id"]),
+];
+
+/// Options of other tools, and what to write instead in a command that has that option.
+const OTHER_OPTIONS: [(&str, &str); 22] = [
+    ("--bootstrap-servers", "--bootstrap"),
+    ("--broker-list", "--bootstrap"),
+    ("--brokers", "--bootstrap"),
+    ("--consumer.config", "--command-config"),
+    ("--producer.config", "--command-config"),
+    ("--max-messages", "--count"),
+    ("--num", "--count"),
+    ("--timeout-ms", "--timeout 5000ms"),
+    ("--property", "--key-separator :"),
+    ("--property", "--show-key"),
+    ("--compression-codec", "--compression"),
+    ("--replicas", "--replication-factor"),
+    ("--add-config", "--config"),
+    ("--to-earliest", "--to earliest"),
+    ("--to-latest", "--to latest"),
+    ("--to-offset", "--to OFFSET"),
+    ("--to-datetime", "--to TIME"),
+    ("--by-duration", "--to -15m"),
+    ("--since", "--from"),
+    ("--start", "--from"),
+    ("--until", "--to"),
+    ("--tail", "--last"),
+];
+
+/// Words of other tools for the words of commands.
+const OTHER_WORDS: [(&str, &str); 14] = [
+    ("consumer-group", "group"),
+    ("transaction", "txn"),
+    ("console-consumer", "consume"),
+    ("consumer", "consume"),
+    ("read", "consume"),
+    ("tail", "consume"),
+    ("console-producer", "produce"),
+    ("producer", "produce"),
+    ("write", "produce"),
+    ("ls", "list"),
+    ("rm", "delete"),
+    ("show", "describe"),
+    ("lag", "describe"),
+    ("seek", "reset-offsets"),
+];
+
+/// Parses a command line, including the program's name.
+pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    if matches!(&args[..], [_, topic, verb, ..] if topic == "topic" && (verb == "produce" || verb == "consume"))
+    {
+        args.remove(1);
+    }
+    move_names(&root, &mut args);
+    let parsed = root.try_get_matches_from_mut(&args);
+    parsed.map_err(|mut error| {
+        if let Some(tip) = tip(&root, &args, &error) {
+            let tips = ContextValue::StyledStrs(vec![tip.into()]);
+            error.insert(ContextKind::Suggested, tips);
+            error.remove(ContextKind::SuggestedArg);
+            error.remove(ContextKind::SuggestedSubcommand);
+        }
+        error
+    })
+}
+
+/// The command that the first words select, and the number of arguments up to it.
+fn selected<'a>(root: &'a Command, args: &[OsString]) -> (&'a Command, usize) {
+    let (mut command, mut count) = (root, 1);
+    while let Some(child) = args
+        .get(count)
+        .and_then(|word| command.find_subcommand(word))
+    {
+        (command, count) = (child, count + 1);
+    }
+    (command, count)
+}
+
+fn has_option(command: &Command, option: &str) -> bool {
+    command.get_arguments().any(|arg| {
+        arg.get_long()
+            .is_some_and(|long| option == format!("--{long}"))
+            || arg
+                .get_short()
+                .is_some_and(|short| option == format!("-{short}"))
+    })
+}
+
+/// Turns `--topic NAME` and the like into the command's first positional arguments.
+fn move_names(root: &Command, args: &mut Vec<OsString>) {
+    let (command, mut end) = selected(root, args);
+    let found = NAME_OPTIONS.iter().find(|(family, id, _)| {
+        args.get(1).is_some_and(|first| first == family)
+            && command.get_positionals().any(|arg| arg.get_id() == id)
+    });
+    let Some((.., options)) = found else {
+        return;
+    };
+    let mut at = end;
+    while let Some(word) = args.get(at).filter(|word| *word != "--") {
+        let word = word.to_str().unwrap_or_default();
+        let (option, name, words) = match word.split_once('=') {
+            Some((option, name)) => (option, Some(name.into()), 1),
+            None => (word, args.get(at + 1).cloned(), 2),
+        };
+        // As a positional argument, such a name would be read as an option.
+        let name = name.filter(|name: &OsString| !name.as_encoded_bytes().starts_with(b"-"));
+        if let Some(name) = name
+            && options.contains(&option)
+            && !has_option(command, option)
+        {
+            args.drain(at..at + words);
+            args.insert(end, name);
+            end += 1;
+        }
+        at += 1;
+    }
+}
+
+fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String> {
+    let (command, _) = selected(root, args);
+    if !matches!(
+        error.kind(),
+        ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument
+    ) {
+        return None;
+    }
+    if command.has_subcommands() {
+        return Some(format!("the command is `chronik {}`", meant(root, args)?));
+    }
+    let unknown = error.get(ContextKind::InvalidArg)?.to_string();
+    match (args.get(1)?.to_str()?, command.get_name(), unknown.as_str()) {
+        ("group", "delete", "--topic") => {
+            return Some("`chronik group delete-offsets NAME --topic TOPIC` deletes the offsets of one topic".to_owned());
+        }
+        ("group", "reset-offsets", "--dry-run") => {
+            return Some("without --execute, the command is a dry run".to_owned());
+        }
+        _ => {}
+    }
+    let (_, right) = OTHER_OPTIONS.iter().find(|(other, right)| {
+        *other == unknown && has_option(command, right.split(' ').next().unwrap_or_default())
+    })?;
+    Some(format!("use `{right}`"))
+}
+
+/// The command whose words are all among the arguments, in any order or number, or as `--list`.
+fn meant(root: &Command, args: &[OsString]) -> Option<String> {
+    let mut words = Vec::new();
+    for word in args.iter().skip(1).filter_map(|word| word.to_str()) {
+        let word = word.trim_start_matches("--");
+        let singular = word.strip_suffix('s').unwrap_or(word);
+        let other = (OTHER_WORDS.iter()).find(|(other, _)| [word, singular].contains(other));
+        words.extend([word, singular, other.map_or(word, |(_, own)| *own)]);
+    }
+    let mut paths = Vec::new();
+    for family in root.get_subcommands() {
+        let children = family.get_subcommands();
+        paths.extend(children.map(|child| vec![family.get_name(), child.get_name()]));
+        paths.extend((!family.has_subcommands()).then(|| vec![family.get_name()]));
+    }
+    paths.retain(|path| !path.contains(&"help"));
+    // Of several, the one whose words come first is meant: the later ones are names and options.
+    let last_position = |path: &[&str]| -> Option<usize> {
+        let positions = path.iter().map(|part| words.iter().position(|w| w == part));
+        positions.collect::<Option<Vec<_>>>()?.into_iter().max()
+    };
+    let complete = (paths.iter()).filter_map(|path| Some((last_position(path)?, path)));
+    if let Some((_, path)) = complete.min() {
+        return Some(path.join(" "));
+    }
+    // `chronik status` lacks the word `cluster`.
+    paths.retain(|path| path.last() == words.first());
+    (paths.len() == 1).then(|| paths[0].join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse_line(line: &str) -> Result<ArgMatches, clap::Error> {
+        let words = std::iter::once("chronik").chain(line.split(' '));
+        parse(crate::command("0"), words.map(Into::into).collect())
+    }
+
+    /// The command and the values of its positional argument.
+    fn read(line: &str, id: &str) -> String {
+        let (mut words, matches) = (Vec::new(), parse_line(line).unwrap());
+        let mut args = &matches;
+        while let Some((name, inner)) = args.subcommand() {
+            words.push(name);
+            args = inner;
+        }
+        words.extend(args.get_raw(id).unwrap().map(|name| name.to_str().unwrap()));
+        words.join(" ")
+    }
+
+    #[test]
+    fn a_name_may_be_given_as_an_option() {
+        for (line, id, expected) in [
+            (
+                "consume -e --topic a -t b --topic=c",
+                "TOPIC",
+                "consume a b c",
+            ),
+            ("topic consume a --from-beginning", "TOPIC", "consume a"),
+            ("topic produce -b h:1 --topic a", "TOPIC", "produce a"),
+            ("topic create -p 3 --topic a", "NAME", "topic create a"),
+            ("topic describe consume", "NAME", "topic describe consume"),
+            ("consume -- --topic a", "TOPIC", "consume --topic a"),
+            (
+                "group reset-offsets --topic t --group g --to 0",
+                "NAME",
+                "group reset-offsets g",
+            ),
+            (
+                "cluster maintenance on --node 2",
+                "NODE",
+                "cluster maintenance 2",
+            ),
+            ("txn describe --transactional-id x", "ID", "txn describe x"),
+        ] {
+            assert_eq!(read(line, id), expected, "{line}");
+        }
+        for line in ["topic delete a --topic=--force", "consume --topic"] {
+            assert!(parse_line(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_another_tools_form_names_the_right_one() {
+        for (line, tip) in [
+            ("topics list", "`chronik topic list`"),
+            ("topic --list -b h:1", "`chronik topic list`"),
+            ("create topic consume", "`chronik topic create`"),
+            (
+                "consumer-groups --describe --group g",
+                "`chronik group describe`",
+            ),
+            ("group ls", "`chronik group list`"),
+            ("topic read a", "`chronik consume`"),
+            ("status", "`chronik cluster status`"),
+            ("consume a --max-messages 1", "use `--count`"),
+            ("consume a --property print.key=true", "use `--show-key`"),
+            ("group reset-offsets g --to-earliest", "use `--to earliest`"),
+            ("group delete g --topic t", "group delete-offsets"),
+        ] {
+            let error = parse_line(line).unwrap_err().to_string();
+            assert!(error.contains(tip), "{line}: {error}");
+        }
+    }
+}

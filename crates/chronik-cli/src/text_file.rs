@@ -1,0 +1,28 @@
+//! Reads the text files that a command is given, with the decoders of `chronik_io::text`.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use chronik_io::text::NotText;
+
+/// Far more than a configuration or the result of a benchmark needs; a path like `/dev/zero` ends here.
+const FILE_MIB_MAX: u64 = 64;
+
+type Decoder = fn(&[u8]) -> Result<String, NotText>;
+
+/// The text of a file or a pipe. The error names the path and never quotes the content.
+pub(crate) fn read(path: impl AsRef<Path>, decode: Decoder) -> Result<String, String> {
+    let path = path.as_ref();
+    read_unnamed(path, decode).map_err(|why| format!("cannot read {}: {why}", path.display()))
+}
+
+/// As [`read`], with only the cause as the error, for a path that may be a misplaced secret.
+pub(crate) fn read_unnamed(path: &Path, decode: Decoder) -> Result<String, String> {
+    let (mut bytes, bytes_max) = (Vec::new(), FILE_MIB_MAX << 20);
+    match File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes)) {
+        Ok(size) if size as u64 > bytes_max => Err(format!("it is larger than {FILE_MIB_MAX} MiB")),
+        Ok(_) => decode(&bytes).map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
