@@ -33,7 +33,6 @@ use crate::guard::Options;
 use crate::limits::Limits;
 use crate::node::{LoginError, Node, User};
 use crate::response;
-use crate::sessions::Sessions;
 
 const PREFIX: &str = "/api/v1";
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -111,7 +110,6 @@ const ROUTES: &[(&str, &str, Action)] = &[
 pub(crate) struct Api {
     pub(crate) options: Options,
     node: Arc<dyn Node>,
-    sessions: Sessions,
     limits: Limits,
     clock: Clock,
 }
@@ -133,7 +131,6 @@ impl Api {
         Self {
             options,
             node,
-            sessions: Sessions::default(),
             limits: Limits::new(),
             clock: Clock::real(),
         }
@@ -147,10 +144,11 @@ impl Api {
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let token = authorization.and_then(|value| value.strip_prefix("Session "));
         let user = match (token, action) {
-            // A session cannot prolong itself.
-            (Some(_), Action::LogIn) => return Err(LoginError::Required.into()),
-            (Some(token), _) => (self.sessions.resume(token, client.ip(), self.clock.now()))
-                .ok_or(LoginError::Required)?,
+            (Some(token), Action::LogOut) => {
+                self.node.end_session(head, token).await?;
+                return Ok(response::json(head, &json!({})));
+            }
+            (Some(token), _) => self.node.resume_session(head, token).await?,
             (None, _) => self.node.log_in(head).await?,
         };
         (self.options).check_access(user.is_authenticated(), client, &head.headers)?;
@@ -158,13 +156,10 @@ impl Api {
             (self.options).read_only_reason(user.is_authenticated(), client, &head.headers);
         let handler = match (action, read_only_reason) {
             (Action::LogIn, _) => {
-                let token = self.sessions.begin(user, client.ip(), self.clock.now());
+                let token = user.begin_session().await.ok_or(LoginError::Required)?;
                 return Ok(response::json(head, &json!({ "token": token })));
             }
-            (Action::LogOut, _) => {
-                self.sessions.end(token.unwrap_or_default());
-                return Ok(response::json(head, &json!({})));
-            }
+            (Action::LogOut, _) => return Ok(response::json(head, &json!({}))),
             (Action::Change(_), Some(reason)) => {
                 let text = format!("the console is read-only: {reason}");
                 return Err(ApiError::new(StatusCode::FORBIDDEN, "READ_ONLY", text));

@@ -5,8 +5,8 @@
 //!                                 └► login ─► mode ─► handler ─► chronik-client ─► Node
 //! ```
 //! Handlers reach the cluster only as the logged-in [`User`], so the console has no rights of its own.
-//! Between requests it keeps nothing but login sessions: no task, timer, connection or cache.
-//! Absent: checking credentials and ACLs, which the node does. The pages' source is in `web/`.
+//! Between requests it keeps nothing: no task, timer, connection or cache.
+//! Absent: sessions, and checking credentials and ACLs, which the node does. The pages' source is in `web/`.
 
 mod api;
 mod cluster;
@@ -15,7 +15,6 @@ mod guard;
 mod limits;
 mod node;
 mod response;
-mod sessions;
 
 use std::sync::Arc;
 

@@ -17,12 +17,26 @@ pub trait Node: Send + Sync {
     /// Identifies a client by its `Authorization` header or its certificate, or as anonymous.
     fn log_in<'a>(&'a self, request: &'a Parts)
     -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
+
+    /// The user of a session that began on any node of the cluster.
+    fn resume_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
+
+    /// Ends a session on every node.
+    fn end_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<(), LoginError>>;
 }
 
 /// Why a request has no user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoginError {
-    /// The request has no credentials.
+    /// The request has no credentials, or its session has ended.
     Required,
     /// The credentials are wrong.
     Rejected,
@@ -38,8 +52,8 @@ pub trait User: Send + Sync {
     /// Whether the user has proved its identity.
     fn is_authenticated(&self) -> bool;
 
-    /// Whether the login's credential still exists and has not expired.
-    fn is_valid(&self) -> bool;
+    /// Begins a session and returns its token. `None` for the user of a session, which cannot prolong itself.
+    fn begin_session(&self) -> BoxFuture<'_, Option<String>>;
 
     /// The node that serves the console.
     fn node_id(&self) -> NodeId;

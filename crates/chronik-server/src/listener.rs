@@ -6,3 +6,4 @@ pub(crate) mod forwarded;
 pub(crate) mod http;
 pub(crate) mod kafka;
 pub(crate) mod peer;
+mod sessions;

@@ -71,6 +71,8 @@ pub(crate) enum PeerApiKey {
     WriteMarkers,
     /// A request that a node's console makes for its user.
     Console,
+    /// Records, checks or ends a console session.
+    Session,
 }
 
 impl PeerApiKey {
@@ -94,10 +96,11 @@ impl PeerApiKey {
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
             Self::Console => 10_190,
+            Self::Session => 10_191,
         }
     }
 
-    const OWN: [Self; 15] = [
+    const OWN: [Self; 16] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -113,6 +116,7 @@ impl PeerApiKey {
         Self::CheckPartitions,
         Self::WriteMarkers,
         Self::Console,
+        Self::Session,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

@@ -1,9 +1,10 @@
-//! Client authentication (TLS and SASL), quotas and the audit log.
+//! Client authentication (TLS and SASL), console sessions, quotas and the audit log.
 
 pub(crate) mod audit;
 mod denials;
 pub(crate) mod quota;
 pub(crate) mod sasl;
+pub(crate) mod sessions;
 pub(crate) mod tls;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 pub(crate) struct Security {
     pub(crate) tls: tls::NodeTls,
     pub(crate) sasl: sasl::Sasl,
+    pub(crate) sessions: sessions::Sessions,
     pub(crate) quotas: Arc<quota::Quotas>,
     pub(crate) audit: audit::Audit,
 }

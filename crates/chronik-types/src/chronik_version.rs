@@ -15,7 +15,7 @@ pub enum ChronikVersion {
     Transactions = 4,
     /// The peer message with which nodes check each other's TLS certificates.
     TlsReports = 5,
-    /// The cleaner and removal offsets in replica and range fetches, and what nodes exchange to recover from the loss of nodes.
+    /// The cleaner and removal offsets in replica and range fetches, console sessions, and what nodes exchange to recover from the loss of nodes.
     Maintenance = 6,
 }
 

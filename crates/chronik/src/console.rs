@@ -49,16 +49,42 @@ impl chronik_console::Node for Node {
         &'a self,
         request: &'a Parts,
     ) -> BoxFuture<'a, Result<Arc<dyn chronik_console::User>, LoginError>> {
+        Box::pin(async move { user(self.0.log_in(request).await) })
+    }
+
+    fn resume_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn chronik_console::User>, LoginError>> {
+        Box::pin(async move { user(self.0.resume_session(request, token).await) })
+    }
+
+    fn end_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<(), LoginError>> {
         Box::pin(async move {
-            match self.0.log_in(request).await {
-                Ok(user) => Ok(Arc::new(User(user)) as Arc<dyn chronik_console::User>),
-                Err(chronik_server::LoginError::Required) => Err(LoginError::Required),
-                Err(chronik_server::LoginError::Rejected) => Err(LoginError::Rejected),
-                Err(chronik_server::LoginError::Unavailable(why)) => {
-                    Err(LoginError::Unavailable(why))
-                }
-            }
+            self.0
+                .end_session(request, token)
+                .await
+                .map_err(login_error)
         })
+    }
+}
+
+fn user(
+    login: Result<ConsoleUser, chronik_server::LoginError>,
+) -> Result<Arc<dyn chronik_console::User>, LoginError> {
+    Ok(Arc::new(User(login.map_err(login_error)?)))
+}
+
+fn login_error(error: chronik_server::LoginError) -> LoginError {
+    match error {
+        chronik_server::LoginError::Required => LoginError::Required,
+        chronik_server::LoginError::Rejected => LoginError::Rejected,
+        chronik_server::LoginError::Unavailable(why) => LoginError::Unavailable(why),
     }
 }
 
@@ -73,8 +99,8 @@ impl chronik_console::User for User {
         self.0.is_authenticated()
     }
 
-    fn is_valid(&self) -> bool {
-        self.0.is_valid()
+    fn begin_session(&self) -> BoxFuture<'_, Option<String>> {
+        self.0.begin_session()
     }
 
     fn node_id(&self) -> NodeId {

@@ -23,7 +23,7 @@ use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use self::admission::Standing;
-use super::forwarded;
+use super::{forwarded, sessions};
 use crate::broker::{Broker, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client;
@@ -410,6 +410,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::Console) => {
             Box::pin(forwarded::respond(&services.broker, &request.body)).await
         }
+        Some(PeerApiKey::Session) => Box::pin(sessions::respond(&services.broker, body)).await,
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {

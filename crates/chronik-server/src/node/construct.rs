@@ -46,6 +46,7 @@ use crate::security::Security;
 use crate::security::audit::Audit;
 use crate::security::quota::Quotas;
 use crate::security::sasl::Sasl;
+use crate::security::sessions::Sessions;
 use crate::security::tls::NodeTls;
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
@@ -131,6 +132,7 @@ impl Setup {
         let security = Security {
             tls,
             sasl: Sasl::new(&env, &config).map_err(StartError::Sasl)?,
+            sessions: Sessions::default(),
             quotas: Arc::new(Quotas::new(env.clock.clone(), config.quota_windows)),
             audit: Audit::new(env.clock.clone()),
         };

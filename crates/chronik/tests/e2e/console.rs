@@ -1,5 +1,7 @@
 //! The console's API over HTTP: its guards, the login, ACLs across nodes, and records.
 
+mod sessions;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_testkit::http::Response;

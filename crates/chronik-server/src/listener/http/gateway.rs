@@ -1,6 +1,6 @@
 //! What a console may use of its node: the HTTP login, and requests to any node as the logged-in user.
 //!
-//! A [`ConsoleUser`] comes only from a login, and every request carries its principal and address.
+//! A [`ConsoleUser`] comes only from a login or its session, and every request carries its principal and address.
 //! Absent: the console itself, which the binary supplies; the simulation runs without it.
 
 use std::collections::BTreeMap;
@@ -12,16 +12,16 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
-use chronik_settings::HTTP_LISTENER;
-use chronik_tls::Credentials;
 use chronik_types::{CollectBTree, NodeId, Principal};
 
+use super::super::sessions::{self, Token};
 use super::Pages;
 use super::login::{Client, log_in};
 use crate::broker::Broker;
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::{CredentialSource, Identity};
+use crate::security::sessions::{Grant, Origin, Session, digest, trusted_for_http};
 
 /// Builds the routes that serve every path that the node has no route for.
 pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
@@ -48,8 +48,8 @@ pub struct ConsoleUser {
     identity: Identity,
     peer: SocketAddr,
     is_authenticated: bool,
-    /// The stores of the HTTP listener at the login, if the client presented a certificate.
-    stores: Option<Arc<Credentials>>,
+    /// The session that the login may begin. A user of a session has none, so it cannot prolong itself.
+    session: Option<Session>,
 }
 
 impl Gateway {
@@ -69,18 +69,60 @@ impl Gateway {
         Box::pin(self.identify(request))
     }
 
+    /// The user of a session that began on any node.
+    #[must_use]
+    pub fn resume_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<ConsoleUser, LoginError>> {
+        Box::pin(async move {
+            let (node, client) = self.started(request)?;
+            let token = Token::parse(token).ok_or(LoginError::Required)?;
+            let grant = sessions::resume(node, &token, origin(client, request)).await;
+            let grant = grant.filter(|grant| client.may_resume(node, grant));
+            let grant = grant.ok_or(LoginError::Required)?;
+            Ok(ConsoleUser {
+                node: Arc::clone(node),
+                peer: client.peer,
+                is_authenticated: grant.has_secret || grant.trusted.is_some(),
+                identity: external(grant.principal),
+                session: None,
+            })
+        })
+    }
+
+    /// Ends a session on every node. It needs no login, which the session's node may be unable to confirm.
+    #[must_use]
+    pub fn end_session<'a>(
+        &'a self,
+        request: &'a Parts,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<(), LoginError>> {
+        Box::pin(async move {
+            let (node, _) = self.started(request)?;
+            let token = Token::parse(token).ok_or(LoginError::Required)?;
+            let why = "it cannot reach the nodes that hold the session, which may not have ended";
+            match sessions::end(node, &token).await {
+                true => Ok(()),
+                false => Err(LoginError::Unavailable(why.to_owned())),
+            }
+        })
+    }
+
+    fn started<'a>(
+        &'a self,
+        request: &'a Parts,
+    ) -> Result<(&'a Arc<Broker>, &'a Client), LoginError> {
+        let started = self.0.node.get().zip(request.extensions.get::<Client>());
+        started.ok_or_else(|| {
+            LoginError::Unavailable(format!("it is starting ({})", self.0.health.stage()))
+        })
+    }
+
     async fn identify(&self, request: &Parts) -> Result<ConsoleUser, LoginError> {
-        let client = request.extensions.get::<Client>();
-        let Some((node, client)) = self.0.node.get().zip(client) else {
-            let stage = self.0.health.stage();
-            return Err(LoginError::Unavailable(format!("it is starting ({stage})")));
-        };
+        let (node, client) = self.started(request)?;
         let is_required = node.config.sasl.is_http_login_required;
-        let external = |principal| Identity {
-            principal,
-            source: CredentialSource::External,
-            expiry: None,
-        };
         let header = request.headers.get(AUTHORIZATION).filter(|_| is_required);
         let identity = match (header, client.certificate_login(node)) {
             (Some(header), _) => match Box::pin(log_in(node, client, header)).await {
@@ -94,12 +136,24 @@ impl Gateway {
             (None, None) if is_required => return Err(LoginError::Required),
             (None, None) => external(Principal::anonymous()),
         };
+        let session = Session {
+            grant: Grant {
+                principal: identity.principal.clone(),
+                has_secret: header.is_some(),
+                trusted: (client.certified.as_ref())
+                    .and_then(|_| trusted_for_http(&node.security.tls)),
+            },
+            source: identity.source.clone(),
+            expiry: identity.expiry,
+            origin: origin(client, request),
+            witnesses: Vec::new(),
+        };
         Ok(ConsoleUser {
             node: Arc::clone(node),
             identity,
             peer: client.peer,
             is_authenticated: is_required || client.certified.is_some(),
-            stores: client.certified.as_ref().and_then(|_| http_stores(node)),
+            session: Some(session),
         })
     }
 }
@@ -117,22 +171,13 @@ impl ConsoleUser {
         self.is_authenticated
     }
 
-    /// Whether the login's credential is unchanged and has not expired.
+    /// Begins a session and returns its token; `None` for the user of a session.
     #[must_use]
-    pub fn is_valid(&self) -> bool {
-        let (image, now) = (self.node.image(), self.node.env.clock.wall());
-        self.identity.expiry.is_none_or(|expiry| now < expiry)
-            && !self.identity.source.is_revoked(image.credentials(), now)
-            && !self.has_lost_trust()
-    }
-
-    /// Whether the trust store has lost an entry since a login with a certificate. The entry may be the
-    /// one that verified the certificate.
-    fn has_lost_trust(&self) -> bool {
-        let Some((then, now)) = self.stores.as_ref().zip(http_stores(&self.node)) else {
-            return false;
-        };
-        (then.trusted().iter()).any(|entry| !now.trusted().contains(entry))
+    pub fn begin_session(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let token = sessions::begin(&self.node, self.session.clone()?).await;
+            Some(token.to_string())
+        })
     }
 
     /// The node that serves the console.
@@ -175,6 +220,22 @@ impl ConsoleUser {
     }
 }
 
-fn http_stores(node: &Broker) -> Option<Arc<Credentials>> {
-    Some(node.security.tls.context(HTTP_LISTENER)?.credentials())
+/// An identity without a credential that this node checks.
+const fn external(principal: Principal) -> Identity {
+    Identity {
+        principal,
+        source: CredentialSource::External,
+        expiry: None,
+    }
+}
+
+fn origin(client: &Client, request: &Parts) -> Origin {
+    let mut headers = ["x-forwarded-for", "x-real-ip", "forwarded"].into_iter();
+    let header = headers.find_map(|name| request.headers.get(name));
+    // The first entry is the client; the others are proxies.
+    let first = header.and_then(|list| list.as_bytes().split(|byte| *byte == b',').next());
+    Origin {
+        address: client.peer.ip(),
+        forwarded_for: first.map(digest),
+    }
 }

@@ -25,6 +25,7 @@ use crate::broker::authentication::Attempt;
 use crate::security::audit::Caller;
 use crate::security::sasl::Identity;
 use crate::security::sasl::failure::Failure;
+use crate::security::sessions::Grant;
 
 /// The name of this listener in the audit log and in metrics.
 const LISTENER: &str = "http";
@@ -48,6 +49,20 @@ impl Client {
     pub(super) fn certificate_login(&self, node: &Broker) -> Option<Principal> {
         let principal = self.certified.clone();
         principal.filter(|_| self.logins(node).accepts_certificate)
+    }
+
+    /// Whether this node would have accepted the login of a session from this address.
+    pub(super) fn may_resume(&self, node: &Broker, grant: &Grant) -> bool {
+        let logins = node.config.http_login(HttpClient {
+            is_remote: !self.peer.ip().is_loopback(),
+            has_certificate: grant.trusted.is_some(),
+        });
+        let is_accepted = match grant.has_secret {
+            true => !logins.listeners.is_empty(),
+            false => logins.accepts_certificate,
+        };
+        (is_accepted || !node.config.sasl.is_http_login_required)
+            && grant.is_trusted(&node.security.tls)
     }
 
     fn logins<'a>(&self, node: &'a Broker) -> HttpLogin<'a> {

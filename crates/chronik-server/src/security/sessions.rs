@@ -1,0 +1,178 @@
+//! The console sessions that began on this node, and those of other nodes that it is a witness of.
+//!
+//! Keeps I14: both tables are bounded. Absent: the messages between nodes (`listener/sessions.rs`).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use chronik_io::sync::Mutex;
+use chronik_settings::HTTP_LISTENER;
+use chronik_types::{Instant, NodeId, Principal, Timestamp};
+use sha2::{Digest as _, Sha256};
+
+use super::sasl::CredentialSource;
+use super::tls::NodeTls;
+
+const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// A node is usually the witness of two others.
+const SESSIONS_MAX: usize = 2048;
+/// One user's logins on a node displace its own sessions before those of others.
+const SESSIONS_PER_USER_MAX: usize = 32;
+
+/// A SHA-256 digest. Sessions are stored under that of their secret, so that the time of a lookup reveals
+/// nothing of it.
+pub(crate) type Digest = [u8; 32];
+
+pub(crate) fn digest(bytes: &[u8]) -> Digest {
+    Sha256::digest(bytes).into()
+}
+
+/// A node's session state. A restart forgets it, which can only end sessions.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    pub(crate) own: Table<Session>,
+    pub(crate) witnessed: Table<()>,
+}
+
+/// A session on the node of its login.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) grant: Grant,
+    pub(crate) source: CredentialSource,
+    /// When the token that the user logged in with expires.
+    pub(crate) expiry: Option<Timestamp>,
+    pub(crate) origin: Origin,
+    /// The other nodes that have recorded the session.
+    pub(crate) witnesses: Vec<NodeId>,
+}
+
+/// Who has logged in, and with what.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Grant {
+    pub(crate) principal: Principal,
+    /// Whether the user gave a password or a token.
+    pub(crate) has_secret: bool,
+    /// After a login with a client certificate: the entries of the trust store that verified it.
+    pub(crate) trusted: Option<Vec<Digest>>,
+}
+
+impl Grant {
+    /// Whether this node's HTTP listener trusts all that the login's listener did. A missing entry may be
+    /// the one that verified the certificate.
+    pub(crate) fn is_trusted(&self, tls: &NodeTls) -> bool {
+        self.trusted.as_ref().is_none_or(|then| {
+            trusted_for_http(tls).is_some_and(|now| then.iter().all(|entry| now.contains(entry)))
+        })
+    }
+}
+
+/// The entries of the HTTP listener's trust store; `None` if it has no TLS.
+pub(crate) fn trusted_for_http(tls: &NodeTls) -> Option<Vec<Digest>> {
+    let stores = tls.context(HTTP_LISTENER)?.credentials();
+    Some(stores.trusted().iter().map(|entry| digest(entry)).collect())
+}
+
+/// Where a request comes from.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Origin {
+    pub(crate) address: IpAddr,
+    /// The digest of the client's address as a proxy has reported it.
+    pub(crate) forwarded_for: Option<Digest>,
+}
+
+impl Origin {
+    /// Whether a request may use a session that began here. A load balancer may have several addresses,
+    /// but loopback may allow weaker logins than other addresses do.
+    pub(crate) fn admits(&self, request: &Self) -> bool {
+        self.address == request.address
+            || (self.forwarded_for.is_some()
+                && self.forwarded_for == request.forwarded_for
+                && self.address.is_loopback() == request.address.is_loopback())
+    }
+}
+
+/// Sessions by the digest of their secret.
+pub(crate) struct Table<T>(Mutex<BTreeMap<Digest, Entry<T>>>);
+
+struct Entry<T> {
+    /// The node of the login, and the user.
+    owner: (NodeId, Principal),
+    expiry: Instant,
+    value: T,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T: Clone> Table<T> {
+    pub(crate) fn insert(&self, key: Digest, owner: (NodeId, Principal), value: T, now: Instant) {
+        let mut entries = self.0.lock();
+        entries.retain(|_, entry| now < entry.expiry);
+        let own = entries.values().filter(|entry| entry.owner == owner);
+        let has_many = own.count() >= SESSIONS_PER_USER_MAX;
+        if has_many || entries.len() >= SESSIONS_MAX {
+            let candidates =
+                (entries.iter()).filter(|(_, entry)| !has_many || entry.owner == owner);
+            let oldest = candidates.min_by_key(|(_, entry)| entry.expiry);
+            if let Some(oldest) = oldest.map(|(key, _)| *key) {
+                entries.remove(&oldest);
+            }
+        }
+        let entry = Entry {
+            owner,
+            expiry: now + LIFETIME,
+            value,
+        };
+        entries.insert(key, entry);
+        assert!(entries.len() <= SESSIONS_MAX);
+    }
+
+    pub(crate) fn get(&self, key: &Digest, now: Instant) -> Option<T> {
+        let entries = self.0.lock();
+        let entry = entries.get(key).filter(|entry| now < entry.expiry)?;
+        Some(entry.value.clone())
+    }
+
+    pub(crate) fn remove(&self, key: &Digest) {
+        self.0.lock().remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_has_a_lifetime_and_survives_the_logins_of_another_user() {
+        let (table, now) = (Table::<()>::default(), Instant::default());
+        let begin = |key: &str, name: &str| {
+            let owner = (NodeId::new(1), Principal::user(name));
+            table.insert(digest(key.as_bytes()), owner, (), now);
+        };
+        begin("first", "alice");
+        (0..2 * SESSIONS_MAX).for_each(|index| begin(&index.to_string(), "bob"));
+        assert_eq!(table.0.lock().len(), SESSIONS_PER_USER_MAX + 1);
+        assert_eq!(table.get(&digest(b"first"), now), Some(()));
+        assert_eq!(table.get(&digest(b"first"), now + LIFETIME), None);
+        assert_eq!(table.get(&digest(b""), now), None);
+    }
+
+    #[test]
+    fn another_address_is_admitted_only_for_the_same_client_of_a_proxy() {
+        let origin = |address: &str, client: Option<&str>| Origin {
+            address: address.parse().unwrap(),
+            forwarded_for: client.map(|client| digest(client.as_bytes())),
+        };
+        let (direct, proxied) = (origin("10.0.0.1", None), origin("10.0.0.1", Some("a")));
+        assert!(direct.admits(&direct) && proxied.admits(&direct));
+        assert!(proxied.admits(&origin("10.0.0.2", Some("a"))));
+        assert!(!proxied.admits(&origin("10.0.0.2", Some("b"))));
+        assert!(!direct.admits(&origin("10.0.0.2", None)));
+        assert!(!direct.admits(&origin("10.0.0.2", Some("10.0.0.1"))));
+        assert!(!origin("127.0.0.1", Some("a")).admits(&proxied));
+    }
+}
