@@ -5,7 +5,7 @@
 pub(crate) mod authentication;
 mod authorization;
 pub(crate) mod fetch_session;
-mod message_format;
+pub(crate) mod message_format;
 pub(crate) mod node_reports;
 mod operations;
 pub(crate) mod producer_ids;

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 
 /// The version of a family of messages, and its name in errors.
-pub(super) struct MessageFormat {
-    pub(super) what: &'static str,
-    pub(super) version: u8,
+pub(crate) struct MessageFormat {
+    pub(crate) what: &'static str,
+    pub(crate) version: u8,
 }
 
 impl MessageFormat {
-    pub(super) fn encode(&self, write: impl FnOnce(&mut Writer)) -> Bytes {
+    pub(crate) fn encode(&self, write: impl FnOnce(&mut Writer)) -> Bytes {
         let mut w = Writer::default();
         w.u8(self.version);
         write(&mut w);
@@ -18,7 +18,7 @@ impl MessageFormat {
     }
 
     /// Refuses another version, and bytes after the message.
-    pub(super) fn decode<'a, T>(
+    pub(crate) fn decode<'a, T>(
         &self,
         bytes: &'a [u8],
         read: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,

@@ -14,11 +14,14 @@ use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, NodeId, Principal};
 
+use crate::broker::message_format::MessageFormat;
 use crate::security::sessions::{Digest, Grant, Origin};
 
-const VERSION: u8 = 0;
-const WHAT: &str = "a session message";
-const INVALID: DecodeError = DecodeError::Invalid { what: WHAT };
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a session message",
+    version: 0,
+};
+const INVALID: DecodeError = DecodeError::Invalid { what: FORMAT.what };
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Request {
@@ -41,53 +44,50 @@ pub(super) enum Response {
 
 impl Request {
     pub(super) fn encode(&self, key: &Digest) -> Bytes {
-        let mut w = Writer::default();
-        w.u8(VERSION);
-        write_digest(&mut w, key);
-        match self {
-            Self::Witness(home, principal) => {
-                w.u8(0);
-                w.node(*home);
-                w.str(principal.as_str());
+        FORMAT.encode(|w| {
+            write_digest(w, key);
+            match self {
+                Self::Witness(home, principal) => {
+                    w.u8(0);
+                    w.node(*home);
+                    w.str(principal.as_str());
+                }
+                Self::Confirm => w.u8(1),
+                Self::Resume(origin, applied) => {
+                    w.u8(2);
+                    w.str(&origin.address.to_string());
+                    w.option(origin.forwarded_for.as_ref(), write_digest);
+                    w.option(*applied, |w, index| w.u64(index.get()));
+                }
+                Self::End => w.u8(3),
             }
-            Self::Confirm => w.u8(1),
-            Self::Resume(origin, applied) => {
-                w.u8(2);
-                w.str(&origin.address.to_string());
-                w.option(origin.forwarded_for.as_ref(), write_digest);
-                w.option(*applied, |w, index| w.u64(index.get()));
-            }
-            Self::End => w.u8(3),
-        }
-        w.bytes.into()
+        })
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<(Digest, Self), DecodeError> {
-        let mut r = open(bytes)?;
-        let key = read_digest(&mut r)?;
-        let request = match r.u8()? {
-            0 => Self::Witness(r.node()?, read_principal(&mut r)?),
-            1 => Self::Confirm,
-            2 => {
-                let origin = Origin {
-                    address: r.str()?.parse().map_err(|_| INVALID)?,
-                    forwarded_for: r.option(read_digest)?,
-                };
-                Self::Resume(origin, r.option(Reader::u64)?.map(LogIndex::new))
-            }
-            3 => Self::End,
-            _ => return Err(INVALID),
-        };
-        r.end()?;
-        Ok((key, request))
+        FORMAT.decode(bytes, |r| {
+            let key = read_digest(r)?;
+            let request = match r.u8()? {
+                0 => Self::Witness(r.node()?, read_principal(r)?),
+                1 => Self::Confirm,
+                2 => {
+                    let origin = Origin {
+                        address: r.str()?.parse().map_err(|_| INVALID)?,
+                        forwarded_for: r.option(read_digest)?,
+                    };
+                    Self::Resume(origin, r.option(Reader::u64)?.map(LogIndex::new))
+                }
+                3 => Self::End,
+                _ => return Err(INVALID),
+            };
+            Ok((key, request))
+        })
     }
 }
 
 impl Response {
     pub(super) fn encode(&self) -> Bytes {
-        let mut w = Writer::default();
-        w.u8(VERSION);
-        match self {
+        FORMAT.encode(|w| match self {
             Self::No => w.u8(0),
             Self::Yes => w.u8(1),
             Self::Granted(grant) => {
@@ -98,37 +98,20 @@ impl Response {
                     w.list(all.iter(), write_digest)
                 });
             }
-        }
-        w.bytes.into()
+        })
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut r = open(bytes)?;
-        let response = match r.u8()? {
-            0 => Self::No,
-            1 => Self::Yes,
-            2 => Self::Granted(Grant {
-                principal: read_principal(&mut r)?,
+        FORMAT.decode(bytes, |r| match r.u8()? {
+            0 => Ok(Self::No),
+            1 => Ok(Self::Yes),
+            2 => Ok(Self::Granted(Grant {
+                principal: read_principal(r)?,
                 has_secret: r.bool()?,
                 trusted: r.option(|r| r.list(read_digest))?,
-            }),
-            _ => return Err(INVALID),
-        };
-        r.end()?;
-        Ok(response)
-    }
-}
-
-/// A reader after the version.
-fn open(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
-    let mut r = Reader::new(bytes);
-    match r.u8()? {
-        VERSION => Ok(r),
-        version => Err(DecodeError::UnsupportedVersion {
-            what: WHAT,
-            version,
-            newest: VERSION,
-        }),
+            })),
+            _ => Err(INVALID),
+        })
     }
 }
 
