@@ -50,7 +50,7 @@ pub struct Health {
 pub enum State {
     /// Nobody leads, or who does cannot use its log: neither writes nor reads.
     Offline,
-    /// The leader's disk is full: writes are refused.
+    /// The disk of the leader, or of a follower that `min.insync.replicas` needs, is full: writes are refused.
     ReadOnly,
     /// Writes that wait for all in-sync replicas are refused.
     UnderMinIsr,
@@ -256,7 +256,7 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
             });
             let state = if partition.leader.is_none() || is_unusable {
                 State::Offline
-            } else if leader.is_some_and(Node::is_full) {
+            } else if leader.is_some_and(Node::is_full) || needs_full_replica(partition, overview) {
                 State::ReadOnly
             } else if partition.min_isr.is_some_and(|min| in_sync < min) {
                 State::UnderMinIsr
@@ -280,6 +280,13 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
     found
 }
 
+/// Whether too few in-sync replicas are left without those whose disks are full.
+fn needs_full_replica(partition: &ReplicatedPartition, overview: &Overview) -> bool {
+    let is_full = |id: &&NodeId| overview.nodes.get(id).is_some_and(Node::is_full);
+    let full = partition.isr.iter().filter(is_full).count();
+    full > 0 && (partition.min_isr).is_some_and(|min| partition.isr.len() - full < min)
+}
+
 fn missing(
     topic: &str,
     id: PartitionId,
@@ -287,6 +294,7 @@ fn missing(
     overview: &Overview,
 ) -> Vec<(NodeId, &'static str)> {
     let is_led = partition.leader.is_some();
+    let needs_full = needs_full_replica(partition, overview);
     let registered = |id| {
         let node = overview.nodes.get(id)?;
         Some((node, node.registered.as_ref()?))
@@ -294,7 +302,7 @@ fn missing(
     let replicas = partition.replicas.iter();
     let missing = replicas.filter_map(|replica| {
         let in_sync = partition.isr.contains(replica);
-        let needs_room = is_led && (partition.leader == Some(*replica) || !in_sync);
+        let needs_room = is_led && (partition.leader == Some(*replica) || !in_sync || needs_full);
         let Some((node, known)) = registered(replica) else {
             return Some((*replica, "is not there"));
         };

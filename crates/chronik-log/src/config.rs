@@ -100,8 +100,10 @@ pub struct LogManagerOptions {
     pub codec_memory_bytes: usize,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,
-    /// Bytes that a compaction, or a further journal file, leaves free on the disk.
+    /// Bytes that a compaction, or the journal file of a recovery, leaves free on the disk.
     pub cleaner_free_bytes_min: u64,
+    /// Bytes that a further journal file leaves free on its disk.
+    pub journal_free_bytes_min: u64,
     /// Bytes at which a segment is rolled even if `segment.bytes` is larger.
     pub segment_bytes_max: u64,
     /// What counts until [`crate::LogManager::set_maintenance`] says otherwise.
@@ -126,6 +128,7 @@ impl Default for LogManagerOptions {
             codec_memory_bytes: 32 << 20,
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
+            journal_free_bytes_min: 0,
             segment_bytes_max: u64::MAX,
             upkeep: MaintenanceOptions::default(),
         }

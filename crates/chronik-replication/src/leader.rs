@@ -205,6 +205,11 @@ impl Leader {
         self.high_watermark.get() >= self.epoch_start.get()
     }
 
+    /// The ISR as the controller has it, with this node.
+    pub fn isr(&self) -> &[NodeId] {
+        &self.isr
+    }
+
     /// Whether another replica has everything committed, too: one in sync, or one that may be away.
     pub fn has_other_complete_replica(&self) -> bool {
         self.isr.len() > 1 || !self.elr.is_empty()

@@ -465,7 +465,7 @@ const GENERAL: &[Setting] = &[
         "log.segment.bytes",
         "1073741824",
         Kind::Int(MIB, i32::MAX as i64),
-        "Maximum size of a log segment, in bytes; capped at a sixteenth of the volume (topic override: segment.bytes).",
+        "Maximum size of a log segment, in bytes; capped at a 64th of the volume (topic override: segment.bytes).",
     ),
     plain(
         "log.roll.ms",
@@ -736,7 +736,7 @@ const GENERAL: &[Setting] = &[
         "offsets.topic.segment.bytes",
         "104857600",
         Kind::Int(MIB, i32::MAX as i64),
-        "Maximum size of a log segment of __consumer_offsets, in bytes; capped at a sixteenth of the volume.",
+        "Maximum size of a log segment of __consumer_offsets, in bytes; capped at a 64th of the volume.",
     ),
     plain(
         "offsets.retention.minutes",

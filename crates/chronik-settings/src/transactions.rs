@@ -57,7 +57,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "transaction.state.log.segment.bytes",
         "104857600",
         Kind::Int(MIB, INT_MAX),
-        "Maximum size of a log segment of __transaction_state, in bytes; capped at a sixteenth of the volume.",
+        "Maximum size of a log segment of __transaction_state, in bytes; capped at a 64th of the volume.",
     ),
 ];
 

@@ -52,7 +52,7 @@ Node columns:
 
 Partition states, most severe first:
   offline           no working leader: produce and fetch requests fail
-  read-only         the leader's disk is full: produce requests fail
+  read-only         a needed replica's disk is full: produce requests fail
   under min ISR     the ISR is below min.insync.replicas: acks=all fails
   under-replicated  a replica is out of the ISR; clients are not affected
 

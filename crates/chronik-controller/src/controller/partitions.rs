@@ -161,8 +161,8 @@ pub(super) fn alter(
     Ok(results)
 }
 
-/// Whether a replica takes records, or has to leave the ISR first: a broker whose disk is full copies
-/// nothing for users.
+/// Whether a replica may be in the ISR. A broker whose disk is full joins that of a user's topic only while
+/// it is below `min.insync.replicas`, so that open transactions can end.
 pub(super) fn may_follow(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -170,7 +170,10 @@ pub(super) fn may_follow(
     node: NodeId,
 ) -> bool {
     let is_full = image.broker(node).is_some_and(|broker| broker.disk_full);
-    !is_full || topic.name.is_internal() || state.isr.contains(&node)
+    !is_full
+        || topic.name.is_internal()
+        || state.isr.contains(&node)
+        || state.isr.len() < image.min_isr(&topic.name, state)
 }
 
 /// Kafka's order of checks, so that a stale leader and a stale controller are told apart.
@@ -215,7 +218,10 @@ fn alter_one(
     if !eligible {
         return refuse(ErrorCode::IneligibleReplica);
     }
-    let isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
+    let mut isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
+    if !topic.name.is_internal() {
+        drop_full_followers(image, &mut isr, before, image.min_isr(&topic.name, before));
+    }
     let is_active = |node| image.is_active(node);
     // Kafka's leaders never leave themselves out. Here one does whose log is damaged.
     let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
@@ -230,5 +236,23 @@ fn alter_one(
             Ok(after)
         }
         None => Ok(before.clone()),
+    }
+}
+
+/// Removes the followers with a full disk that `isr` does not need, those that are joining first. The high
+/// watermark would otherwise wait for them until they lag.
+fn drop_full_followers(
+    image: &MetadataImage,
+    isr: &mut Vec<NodeId>,
+    before: &PartitionRegistration,
+    min_isr: usize,
+) {
+    for is_member in [false, true] {
+        for node in image.full_brokers() {
+            let is_chosen = before.leader != Some(node) && before.isr.contains(&node) == is_member;
+            if is_chosen && isr.len() > min_isr {
+                isr.retain(|other| *other != node);
+            }
+        }
     }
 }

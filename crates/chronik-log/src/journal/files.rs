@@ -65,10 +65,10 @@ impl Files {
         }
     }
 
-    /// Whether `bytes` can be taken in `dir` without going far into the reserve. A filesystem that does not
+    /// Whether `bytes` can be taken in `dir` and still leave `left` bytes free. A filesystem that does not
     /// report its size is tried.
-    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64) -> bool {
-        let needed = bytes.saturating_add(self.options.cleaner_free_bytes_min);
+    pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64, left: u64) -> bool {
+        let needed = bytes.saturating_add(left);
         let space = self.disk.space(dir);
         !space.is_ok_and(|space| space.total > 0 && space.available < needed)
     }
@@ -195,12 +195,15 @@ impl Files {
 
     /// Prepares the files that are missing, as far as the disk has space for them.
     pub(crate) async fn prepare_ahead(&self) -> Result<(), FileError> {
+        let left = self.options.journal_free_bytes_min;
         loop {
             self.remove_surplus()?;
             let missing = self.inner.lock().missing(&self.options);
             let bytes = match missing {
                 Some(Missing::Small(bytes)) => bytes,
-                Some(Missing::FullSize(bytes)) if self.has_space_for(&self.dir, bytes) => bytes,
+                Some(Missing::FullSize(bytes)) if self.has_space_for(&self.dir, bytes, left) => {
+                    bytes
+                }
                 Some(Missing::FullSize(_)) | None => return Ok(()),
             };
             let file = self.prepare(bytes).await?;

@@ -264,7 +264,9 @@ impl PartitionLog {
             return None;
         }
         let end = state.end_of_aborted_max();
-        let limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
+        let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
+        // A larger rewritten segment would not fit into the disk's reserve.
+        limits.segment_bytes = (limits.segment_bytes).min(self.shared.options.segment_bytes_max);
         let segments = state.facts();
         let dirty = measure(&segments, &limits, false);
         let expiry = state.tombstone_expiry(standing, &segments, &limits, &dirty);

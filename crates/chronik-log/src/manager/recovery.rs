@@ -180,7 +180,8 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     progress.begin("preallocating a journal file");
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
-    let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes);
+    let left = shared.options.cleaner_free_bytes_min;
+    let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes, left);
     let file = match has_space(&dir) && has_space(&shared.layout.root) {
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,

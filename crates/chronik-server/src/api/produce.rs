@@ -34,6 +34,7 @@ use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
+use crate::resources::disk_space::ReserveUse;
 use verification::{Batch, Verified};
 
 /// The index of a topic in the request, and of a partition in that topic.
@@ -466,7 +467,7 @@ async fn append(
     let partition = node.partition(request.topic, request.partition)?;
     let rules = partition.rules();
     let logs = node.replicas.logs();
-    let validator = BatchValidator {
+    let mut validator = BatchValidator {
         rules: &rules,
         codecs: logs.codec_pool(),
         allowance,
@@ -476,8 +477,16 @@ async fn append(
     let batch = validator.check(&request).await?;
     let has_grown = batch.len() > request.records.len();
     let now = node.env.clock.wall();
-    if !node.disk_space.admits(now.as_millis(), batch.len()) {
-        return Err(Rejected::DiskReserve);
+    let disk = &node.disk_space;
+    if !disk.admits(now.as_millis(), batch.len()) {
+        // Tombstones are the only way to delete records of a compacted topic.
+        let is_admitted = disk.admits_from_reserve(ReserveUse::Tombstones, batch.len())
+            && Box::pin(validator.has_only_tombstones(batch.clone())).await;
+        if !is_admitted {
+            return Err(Rejected::DiskReserve);
+        }
+    } else if partition.needs_full_follower() {
+        return Err(Rejected::FollowerDiskReserve);
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));

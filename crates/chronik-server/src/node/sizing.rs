@@ -1,5 +1,5 @@
 //! Limits the journal, the segments and the metadata log to what a small volume or a small memory
-//! budget allows. From a volume of 16 GiB and a budget of 256 MiB on, the defaults are unchanged.
+//! budget allows. From a volume of 64 GiB and a budget of 256 MiB on, the defaults are unchanged.
 
 use std::path::Path;
 
@@ -25,15 +25,16 @@ impl Sizing {
         }
     }
 
-    /// The journal takes at most a sixteenth of the volume, and so does one segment: retention and
-    /// DeleteRecords free whole segments only.
+    /// The journal takes at most a sixteenth of the volume. One segment takes at most a 64th: retention
+    /// frees whole segments only, and compaction must be able to rewrite one within the default reserve,
+    /// which grows with the volume up to 20 GiB.
     pub(super) fn limit_logs(&self, options: &mut LogManagerOptions) {
         let sixteenth = self.volume / 16;
         let file = whole_mib(sixteenth / options.journal_files_max as u64);
         lower(&mut options.journal_file_bytes, file);
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
-        lower(&mut options.segment_bytes_max, whole_mib(sixteenth));
+        lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
@@ -71,18 +72,33 @@ mod tests {
     }
 
     #[test]
+    fn compaction_can_rewrite_a_whole_segment_in_what_followers_leave_of_the_default_reserve() {
+        use crate::resources::disk_space::{ReserveUse, reserve_of};
+        for volume_mib in [64, 256, 1000, 20 << 10] {
+            let (available, total) = (0, volume_mib * MIB);
+            let reserve = reserve_of(None, chronik_io::fs::Space { available, total });
+            let left =
+                ReserveUse::Replication.floor(reserve) - ReserveUse::Compaction.floor(reserve);
+            assert!(
+                limited(volume_mib, 256).segment_bytes_max < left,
+                "{volume_mib} MiB"
+            );
+        }
+    }
+
+    #[test]
     fn only_a_small_machine_lowers_the_defaults() {
         let large = LogManagerOptions {
             segment_bytes_max: 1 << 30,
             ..LogManagerOptions::default()
         };
-        assert_eq!(limited(16 << 10, 256), large);
+        assert_eq!(limited(64 << 10, 256), large);
         let small = limited(128, 32);
         let sizes = [
             small.journal_file_bytes,
             small.segment_bytes_max,
             small.pending_bytes_max,
         ];
-        assert_eq!(sizes, [2 * MIB, 8 * MIB, 8 * MIB]);
+        assert_eq!(sizes, [2 * MIB, 2 * MIB, 8 * MIB]);
     }
 }

@@ -14,7 +14,7 @@ use super::StartError;
 use super::sizing::Sizing;
 use crate::replica::replication;
 use crate::resources::data_dir::{DataDir, DataDirError};
-use crate::resources::disk_space;
+use crate::resources::disk_space::{ReserveUse, reserve_of};
 use crate::tasks::lifecycle::PreviousRun;
 
 /// Locks the directory, or makes it.
@@ -65,11 +65,16 @@ pub(super) fn sized_options(
     config: &NodeConfig,
     data_dir: &DataDir,
 ) -> LogManagerOptions {
+    let space = env.disk.space(&data_dir.path);
+    let reserve = space.map_or(0, |space| reserve_of(config.disk_reserve_bytes, space));
     let mut options = LogManagerOptions {
         // Compaction frees space, so it may go on where produce is refused already.
-        cleaner_free_bytes_min: env.disk.space(&data_dir.path).map_or(0, |space| {
-            disk_space::reserve_of(config.disk_reserve_bytes, space) / 2
-        }),
+        cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
+        // The journal works with fewer files, so it leaves the reserve to writes that need it.
+        journal_free_bytes_min: match config.text("chronik.journal.dir").is_empty() {
+            true => reserve,
+            false => reserve / 2,
+        },
         ..log_options(config)
     };
     Sizing::new(env, config, &data_dir.path).limit_logs(&mut options);

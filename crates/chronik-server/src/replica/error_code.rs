@@ -135,6 +135,10 @@ impl From<&Rejected> for Failure {
                 ErrorCode::KafkaStorageError,
                 "disk full: free space is below the reserve",
             ),
+            Rejected::FollowerDiskReserve => Self::with(
+                ErrorCode::KafkaStorageError,
+                "disk full on a follower: fewer than min.insync.replicas in-sync replicas have free space",
+            ),
             Rejected::EarlierBatchRefused(code) => Self::with(
                 *code,
                 "an earlier batch of this producer was refused and must be retried first",

@@ -214,6 +214,8 @@ struct State {
     followers: Vec<FollowerHandle>,
     /// Where it is copied from.
     source: Option<Arc<Source>>,
+    /// The ISR in the latest registration that this node followed.
+    followed_isr: Vec<NodeId>,
     throttled: ThrottledReplicas,
     /// Outlives roles, as the unsynced records do.
     backlog_sync: BacklogSync,
@@ -274,6 +276,7 @@ impl Partition {
                 deletions: Arc::default(),
                 followers: Vec::new(),
                 source: None,
+                followed_isr: Vec::new(),
                 throttled: ThrottledReplicas::default(),
                 backlog_sync: BacklogSync::default(),
                 cleanup: cleanup::Cleanup::default(),
@@ -316,9 +319,9 @@ impl Partition {
     /// wait are still in the log, and are answered once they are committed.
     pub(crate) fn lead(&self, registration: &Registration, unclean_epoch: Option<LeaderEpoch>) {
         let epoch = registration.leader_epoch;
-        let live = self.replication.live_brokers(&self.topic);
         let now = self.replication.clock.now();
         let mut state = self.lock();
+        let live = self.isr_candidates(&mut state, Some(&registration.isr));
         state.has_other_histories = unclean_epoch.is_some();
         let settings = self.leader_settings(&state.rules);
         if let Role::Leader(leader) = &mut state.role

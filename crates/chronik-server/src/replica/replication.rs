@@ -61,6 +61,8 @@ pub(crate) struct Replication {
     live: RwLock<LiveBrokers>,
     /// Those of them that take records of users: whose disks have room.
     with_disk_space: RwLock<LiveBrokers>,
+    /// The others.
+    full: RwLock<Vec<NodeId>>,
     left: RwLock<RecentlyFenced>,
     /// ISRs for the controller to write.
     pub(crate) proposals: Proposals,
@@ -89,6 +91,7 @@ impl Replication {
             high_watermarks,
             live: RwLock::default(),
             with_disk_space: RwLock::default(),
+            full: RwLock::default(),
             left: RwLock::default(),
             proposals: Proposals::default(),
             deadlines: Deadlines::default(),
@@ -123,6 +126,18 @@ impl Replication {
         Arc::clone(&self.live.read())
     }
 
+    /// How many of `nodes` are neither this node nor known to have a full disk.
+    pub(crate) fn others_with_disk_space(&self, nodes: &[NodeId]) -> usize {
+        let full = self.full.read();
+        let others = nodes.iter().filter(|node| **node != self.node);
+        others.filter(|node| !full.contains(node)).count()
+    }
+
+    /// The live brokers whose disks are full. Allocates nothing while there is none.
+    pub(crate) fn full_brokers(&self) -> Vec<NodeId> {
+        self.full.read().clone()
+    }
+
     /// Brokers were registered, fenced, unfenced or removed, or their disks are full or have room. What
     /// the metadata tells of the time before this process was a broker may be long ago.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
@@ -138,6 +153,8 @@ impl Replication {
             left.note(&before, &live, self.clock.now());
         }
         set(&self.live, live);
+        let full = active().filter(|broker| broker.disk_full);
+        *self.full.write() = full.map(|broker| broker.node).collect();
         let with_disk_space = active().filter(|broker| !broker.disk_full);
         set(
             &self.with_disk_space,

@@ -13,8 +13,8 @@ use chronik_io::task;
 use chronik_log::{CodecPool, CodecPoolBusy};
 use chronik_protocol::{
     BatchError, BatchHeader, Codec, CodecDemand, CodecLimits, Compression, RecordSummary,
-    TimestampType, inspect_records, read_demand, recompress, rewrite_demand, set_max_timestamp,
-    validate,
+    TimestampType, for_each_record, inspect_records, read_demand, recompress, rewrite_demand,
+    set_max_timestamp, validate,
 };
 use chronik_replication::Acks;
 use chronik_settings::topic::ProduceConfig;
@@ -81,6 +81,8 @@ pub(crate) enum Rejected {
     Timestamp(Vec<RecordError>),
     /// The disk's reserve is used up.
     DiskReserve,
+    /// The same on a follower without which the batch could not be committed.
+    FollowerDiskReserve,
     /// An earlier batch of its producer was refused with this error and has not been retried.
     EarlierBatchRefused(ErrorCode),
     /// Other batches kept the memory that it needs for decompression or compression.
@@ -104,6 +106,7 @@ impl Rejected {
             | Self::ProducerIdMissing
             | Self::Verification(_)
             | Self::DiskReserve
+            | Self::FollowerDiskReserve
             | Self::EarlierBatchRefused(_)
             | Self::CodecPoolBusy => &[],
         }
@@ -136,7 +139,7 @@ pub(crate) struct BatchValidator<'a> {
 
 impl BatchValidator<'_> {
     /// Validates a batch against its topic's configuration and returns the bytes to store.
-    pub(crate) async fn check(mut self, request: &AppendRequest) -> Result<Bytes, Rejected> {
+    pub(crate) async fn check(&mut self, request: &AppendRequest) -> Result<Bytes, Rejected> {
         let rules = self.rules;
         check_size(request.records.len(), rules)?;
         let header = validate(&request.records).map_err(Rejected::Batch)?;
@@ -162,6 +165,20 @@ impl BatchValidator<'_> {
             summary.max_timestamp,
         );
         Ok(corrected.into())
+    }
+
+    /// Whether a batch that [`Self::check`] has returned only deletes keys of a compacted topic.
+    pub(crate) async fn has_only_tombstones(&self, batch: Bytes) -> bool {
+        if !self.rules.keys_required {
+            return false;
+        }
+        let demand = read_demand(&batch);
+        let job = move |limits| {
+            let mut has_value = false;
+            for_each_record(&batch, limits, |record| has_value |= record.has_value)?;
+            Ok(!has_value)
+        };
+        matches!(self.run(demand, job).await, Ok(Ok(true)))
     }
 
     async fn check_records(

@@ -1,5 +1,8 @@
-//! Free disk space: below a reserve, produce is refused and nothing is replicated, while reads and
-//! metadata continue. `lifecycle` moves the leaderships to other nodes meanwhile.
+//! Free disk space: below a reserve, produce is refused, while reads and metadata continue. `lifecycle`
+//! moves the leaderships to other nodes meanwhile.
+//!
+//! The reserve is for writes that free space or finish what has begun; see [`ReserveUse`]. Markers, internal
+//! topics and metadata may use all of it.
 //!
 //! The space that the journal will still take counts as used. Appends check the filesystem once a
 //! second, and sooner when they may have used up what was free; a node at rest checks now and then.
@@ -29,6 +32,32 @@ const GIB: u64 = 1 << 30;
 /// The bytes below which produce is refused.
 pub(crate) fn reserve_of(set: Option<u64>, space: Space) -> u64 {
     set.unwrap_or_else(|| GIB.min(space.total / 20))
+}
+
+/// A write that may take space from the reserve. Each leaves a part of it to the more urgent ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReserveUse {
+    /// A leader appends tombstones to a compacted topic.
+    Tombstones,
+    /// A follower that the high watermark needs appends what its leader has accepted.
+    Replication,
+    /// The same for records of a transaction, or records in front of a marker.
+    TransactionReplication,
+    /// Compaction rewrites a segment, which fits into what [`Self::Replication`] leaves.
+    Compaction,
+}
+
+impl ReserveUse {
+    /// The free bytes that such a write must leave.
+    pub(crate) const fn floor(self, reserve: u64) -> u64 {
+        let eighths = match self {
+            Self::Tombstones => 5,
+            Self::Replication => 4,
+            Self::TransactionReplication => 2,
+            Self::Compaction => 1,
+        };
+        reserve / 8 * eighths
+    }
 }
 
 /// Once the reserve was used there has to be a little more: else leaders would change with every segment
@@ -103,6 +132,15 @@ impl DiskSpace {
         }
         self.headroom.fetch_sub(charge, Ordering::Relaxed);
         true
+    }
+
+    /// Whether the reserve has `bytes` for a write that [`Self::admits`] has refused.
+    pub(crate) fn admits_from_reserve(&self, purpose: ReserveUse, bytes: usize) -> bool {
+        // Not the cached value: nothing counts the writes since then.
+        self.env.disk.space(&self.path).is_ok_and(|space| {
+            let floor = purpose.floor(reserve_of(self.reserve, space));
+            space.available >= floor.saturating_add(bytes as u64)
+        })
     }
 
     fn refresh_if_old(&self, now: i64) {

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::Connection;
-use chronik_protocol::Codec;
+use chronik_protocol::{BatchBuilder, Codec};
 use chronik_types::ErrorCode;
 
 use crate::filesystem::{Filesystem, MIB};
 use crate::node::Node;
 use crate::wire::{
-    READ_MAX, batch, create_topic, delete_request, deleted, fetch_request, produce, produce_request,
+    READ_MAX, batch, create_topic, delete_request, deleted, fetch_request, produce,
+    produce_request, recent,
 };
 
 const STORAGE_ERROR: i16 = ErrorCode::KafkaStorageError.code();
@@ -138,4 +139,51 @@ async fn a_record_larger_than_the_journal_is_written_if_it_fits_the_volume() {
     let small = produce(&connection, "t", batch_of(1_000_000)).await;
     assert_eq!(small, Some((0, 1)));
     crash(node, &disk, 2, true).await;
+}
+
+fn keyed_batch(key: i64, value: Option<&[u8]>) -> Bytes {
+    let mut builder = BatchBuilder::new(Codec::None);
+    let pushed = builder.push(recent(), Some(&key.to_be_bytes()), value, &[]);
+    pushed.unwrap();
+    builder.build().unwrap()
+}
+
+/// Most of each segment stays, so the rewritten segment is nearly as large as the old one.
+#[tokio::test]
+async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
+    let Some(disk) = Filesystem::tmpfs("compaction on a full volume", 256 * MIB) else {
+        return;
+    };
+    let unthrottled = ["--set", "log.cleaner.io.max.bytes.per.second=0"];
+    let node = Node::start_with(&disk.data(), &unthrottled);
+    let connection = connect(&node).await;
+    create_topic(&connection, "t", &[]).await;
+    create_topic(&connection, "other", &[]).await;
+    let value = vec![b'.'; 1_000_000];
+    for key in 0..48 {
+        let written = produce(&connection, "t", keyed_batch(key, Some(&value))).await;
+        assert_eq!(written, Some((0, key)));
+    }
+    // The space that the journal may still take would otherwise be free for the compaction.
+    disk.fill_but(12 * MIB);
+    let is_full =
+        async |records| produce(&connection, "t", records).await == Some((STORAGE_ERROR, -1));
+    while !is_full(keyed_batch(-1, Some(b""))).await {}
+
+    node.run("topic alter t --config cleanup.policy=compact", "");
+    assert!(is_full(keyed_batch(-1, Some(b""))).await);
+    for key in (0..48).filter(|key| key % 4 == 0 || *key >= 24) {
+        let written = produce(&connection, "t", keyed_batch(key, None)).await;
+        assert_eq!(written.unwrap().0, 0);
+    }
+    let eager = "--config segment.ms=1 --config min.cleanable.dirty.ratio=0";
+    node.run(&format!("topic alter t {eager}"), "");
+    assert_eq!(
+        produce(&connection, "t", keyed_batch(-1, None))
+            .await
+            .unwrap()
+            .0,
+        0
+    );
+    produce_when_freed(&connection, "other").await;
 }

@@ -245,6 +245,21 @@ fn whose_disk_is_full_leads_only_what_nobody_else_can() {
 }
 
 #[test]
+fn a_broker_with_a_full_disk_is_in_an_isr_only_while_that_is_too_small_without_it() {
+    let mut world = World::with_brokers(&[1, 2, 3]);
+    world.manual("a", &[1, 2, 3]);
+    world.status(2, WantedStatus::DiskFull);
+    world.catch_up();
+    assert!(world.partitions("a").contains("isr [1,3]"));
+    world.status(3, WantedStatus::Fenced);
+    world.catch_up();
+    assert!(world.partitions("a").contains("isr [1,2]"));
+    world.status(3, WantedStatus::Unfenced);
+    world.catch_up();
+    assert!(world.partitions("a").contains("isr [1,3]"));
+}
+
+#[test]
 fn a_leader_with_a_damaged_log_leads_again_only_once_it_is_in_sync_again() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2, 3]);

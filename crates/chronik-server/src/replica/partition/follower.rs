@@ -16,6 +16,7 @@ use super::cleanup::RebuildStep;
 use super::{CurrentLeader, Partition, PartitionError, Positions, Role, State};
 use crate::replica::replication::fetcher::Source;
 use crate::replica::replication::wire::ReplicaFetchPartition;
+use crate::resources::disk_space::ReserveUse;
 
 /// Between two looks whether there is room again: each brings records that may be of no use.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
@@ -98,6 +99,7 @@ impl Partition {
     ) {
         let leader = CurrentLeader::of(told);
         let mut state = self.lock();
+        state.followed_isr.clone_from(&told.isr);
         if let Role::Follower { leader: known, .. } = &state.role
             && *known == leader
         {
@@ -204,6 +206,9 @@ impl Partition {
         part: &ReplicaFetchPartition,
     ) -> AfterFetch {
         let now = self.replication.clock.now();
+        let (isr, min_isr) = (&state.followed_isr, state.rules.min_isr.0);
+        let is_in_isr = isr.contains(&self.replication.node);
+        let is_needed = self.replication.others_with_disk_space(isr) < min_isr;
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
             return AfterFetch::Changing;
@@ -224,7 +229,13 @@ impl Partition {
                 AfterFetch::Nothing
             }
             FollowerEffect::Append { epoch_max } => {
-                let appended = self.append_replicated(&part.records, epoch_max);
+                let records = up_to_epoch(&part.records, epoch_max);
+                // Outside the ISR, records are worth the reserve only if they let this replica join.
+                let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
+                let appended = match self.has_disk_space(&records, may_use_reserve) {
+                    true => self.append_replicated(records),
+                    false => Err(DISK_FULL_PAUSE),
+                };
                 // Also without the records: what the leader has deleted makes room for them.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
@@ -255,15 +266,9 @@ impl Partition {
     }
 
     /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
-    fn append_replicated(&self, records: &Bytes, epoch_max: LeaderEpoch) -> Result<(), Duration> {
-        // What groups and the metadata need is what the reserve is kept for.
-        if !self.topic.is_internal() && !self.has_disk_space(records.len()) {
-            return Err(DISK_FULL_PAUSE);
-        }
+    fn append_replicated(&self, records: Bytes) -> Result<(), Duration> {
         let wall = self.replication.clock.wall();
-        let appended = self
-            .log
-            .append_as_follower(wall, up_to_epoch(records, epoch_max));
+        let appended = self.log.append_as_follower(wall, records);
         appended.map(drop).map_err(|error| {
             tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
             match error {
@@ -274,9 +279,22 @@ impl Partition {
         })
     }
 
-    fn has_disk_space(&self, bytes: usize) -> bool {
+    /// A full follower takes what a full leader takes: internal topics and markers. While too few
+    /// other replicas have space, it also takes the records that the leader had accepted before it learned of the
+    /// full disk, because no marker could be committed behind them.
+    fn has_disk_space(&self, records: &Bytes, may_use_reserve: impl Fn() -> bool) -> bool {
+        let disk = &self.replication.disk_space;
         let now = self.replication.clock.wall().as_millis();
-        self.replication.disk_space.admits(now, bytes)
+        if self.topic.is_internal() || disk.admits(now, records.len()) {
+            return true;
+        }
+        let headers = || BatchIter::new(records).map_while(Result::ok);
+        let purpose = match headers().any(|(_, header)| header.is_transactional()) {
+            true => ReserveUse::TransactionReplication,
+            false => ReserveUse::Replication,
+        };
+        headers().all(|(_, header)| header.is_control())
+            || (may_use_reserve() && disk.admits_from_reserve(purpose, records.len()))
     }
 
     fn advance_to(self: &Arc<Self>, state: &mut State, progress: Progress) {
@@ -404,4 +422,10 @@ fn up_to_epoch(records: &Bytes, epoch_max: LeaderEpoch) -> Bytes {
         .map_while(Result::ok)
         .find(|(_, header)| header.partition_leader_epoch > epoch_max.get());
     later.map_or_else(|| records.clone(), |(start, _)| records.slice(..start))
+}
+
+fn reaches_high_watermark(part: &ReplicaFetchPartition) -> bool {
+    let last = BatchIter::new(&part.records).map_while(Result::ok).last();
+    let end = last.map(|(_, header)| Offset::new(header.next_offset()));
+    end >= part.answer.high_watermark
 }

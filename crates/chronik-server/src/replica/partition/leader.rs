@@ -14,8 +14,8 @@ use chronik_variants::BrokenVariant;
 
 use super::{Partition, PartitionError, State};
 use crate::replica::error_code::{of_log, of_partition, of_read};
-use crate::replica::replication::DirtySet;
 use crate::replica::replication::wire::{Begin, FollowerOffsets};
+use crate::replica::replication::{DirtySet, LiveBrokers};
 
 /// A node's connection over which this partition is copied.
 pub(crate) struct FollowerHandle {
@@ -192,10 +192,8 @@ impl Partition {
             log_start: held.log_start,
             cleanup: held.cleanup,
         };
-        let (now, live) = (
-            self.replication.clock.now(),
-            self.replication.live_brokers(&self.topic),
-        );
+        let now = self.replication.clock.now();
+        let live = self.isr_candidates(state, None);
         let Ok(leader) = state.leader() else {
             return Err(FetchRefused::NotReplica);
         };
@@ -248,7 +246,7 @@ impl Partition {
 
     /// Time has passed, or brokers were registered, fenced or unfenced.
     pub(crate) fn check_followers(&self) {
-        let live = self.replication.live_brokers(&self.topic);
+        let live = self.isr_candidates(&mut self.lock(), None);
         self.with_leader(|leader| {
             leader.check(self.replication.clock.now(), &|n| live.get(&n).copied())
         });
@@ -276,13 +274,42 @@ impl Partition {
         proposal: &IsrProposal,
         answer: Result<&PartitionRegistration, ErrorCode>,
     ) {
-        let live = self.replication.live_brokers(&self.topic);
+        let isr = answer.ok().map(|registration| &registration.isr[..]);
+        let live = self.isr_candidates(&mut self.lock(), isr);
         let now = self.replication.clock.now();
         let registration = answer.map(registration);
         let answer = registration.as_ref().map_err(|code| *code);
         self.with_leader(|leader| {
             leader.on_answer(now, proposal, answer, &|n| live.get(&n).copied())
         });
+    }
+
+    /// The brokers that may join the ISR, or `isr` if that is about to replace it. A broker with a full disk
+    /// joins only an ISR that is too small without it: markers need `min.insync.replicas` too.
+    pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
+        let min_isr = state.rules.min_isr.0;
+        let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
+        match isr.is_some_and(|isr| isr.len() < min_isr) {
+            true => self.replication.all_live_brokers(),
+            false => self.replication.live_brokers(&self.topic),
+        }
+    }
+
+    /// Whether new records could only be committed from a follower's reserve, which is kept for what has
+    /// already begun.
+    pub(crate) fn needs_full_follower(&self) -> bool {
+        let full = self.replication.full_brokers();
+        if full.is_empty() {
+            return false;
+        }
+        let mut state = self.lock();
+        let min_isr = state.rules.min_isr.0;
+        state.leader().is_ok_and(|leader| {
+            // This node knows its own disk better than the metadata does.
+            let is_full = |node: &&NodeId| **node != leader.node() && full.contains(node);
+            let full = leader.isr().iter().filter(is_full).count();
+            full > 0 && leader.isr().len() - full < min_isr
+        })
     }
 
     fn with_leader(&self, event: impl FnOnce(&mut Leader) -> LeaderEffects) {

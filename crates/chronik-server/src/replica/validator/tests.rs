@@ -23,7 +23,7 @@ async fn validated(rules: &ProduceConfig, batches: &[Bytes]) -> Vec<Result<Bytes
     let topic = TopicName::new("t").unwrap();
     let mut results = Vec::new();
     for records in batches {
-        let validator = BatchValidator {
+        let mut validator = BatchValidator {
             rules,
             codecs: &codecs,
             allowance: &mut allowance,

@@ -12,6 +12,7 @@ mod emptied;
 mod epoch_checkpoint;
 mod forgetful;
 mod found_again;
+mod full_volumes;
 mod majority;
 mod network;
 mod power;

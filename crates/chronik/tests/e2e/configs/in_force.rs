@@ -62,7 +62,7 @@ async fn values_that_the_memory_or_the_volume_caps_are_reported_as_capped() {
     let budget = ["--set", "chronik.memory.budget.bytes=33554432"];
     let node = Node::start_with(&disk.data(), &budget);
     node.run("topic create t", "");
-    let segment = "10485760";
+    let segment = "2097152";
     let expected = [
         ("chronik.checkpoint.max.bytes", "2097152", DEFAULT),
         ("chronik.disk.reserve.bytes", "8388608", DEFAULT),
