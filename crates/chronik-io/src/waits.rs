@@ -21,6 +21,8 @@ pub enum WaitCause {
     JournalWrite,
     /// A checkpoint of the partition logs.
     Checkpoint,
+    /// A write and sync on the data directory's device.
+    DataDisk,
     /// A free file descriptor.
     FileDescriptors,
     /// The part of the memory budget for requests.
@@ -35,10 +37,11 @@ pub enum WaitCause {
 
 impl WaitCause {
     /// Every cause.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::JournalSpace,
         Self::JournalWrite,
         Self::Checkpoint,
+        Self::DataDisk,
         Self::FileDescriptors,
         Self::RequestMemory,
         Self::ResponseMemory,
@@ -53,6 +56,7 @@ impl WaitCause {
             Self::JournalSpace => "journal_space",
             Self::JournalWrite => "journal_write",
             Self::Checkpoint => "checkpoint",
+            Self::DataDisk => "data_disk",
             Self::FileDescriptors => "file_descriptors",
             Self::RequestMemory => "request_memory",
             Self::ResponseMemory => "response_memory",

@@ -1,12 +1,12 @@
 //! Keeps the broker's session alive from its registration on, for as long as the broker is healthy.
 //!
-//! The heartbeats stop when a journal write hangs or the worker threads stall, so that other brokers
-//! take over. They do not wait for any other step of the lifecycle.
+//! The heartbeats stop when a write to the journal or the data directory hangs or the worker threads stall,
+//! so that other brokers take over. They do not wait for any other step of the lifecycle.
 //! Absent: sending them (`metadata/heartbeat_sender.rs`).
 
 use std::sync::Arc;
 
-use chronik_io::task;
+use chronik_io::{WaitCause, task};
 use chronik_raft::RaftNode;
 use chronik_types::Instant;
 use tokio::sync::watch;
@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::metadata::broker_sessions::{BrokerSessions, PAUSE};
 use crate::metadata::duplicate_node_id::end_as_replaced;
 use crate::metadata::heartbeat_sender::HeartbeatSender;
+use crate::resources::disk_probe::DiskProbe;
 
 /// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused for the disk.
 pub(super) async fn run(
@@ -40,7 +41,26 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         () = check_health(node, &sessions, &healthy_at, &disk_hangs) => {}
+        () = probe_disk(node, &sessions) => {}
         () = sending => end_as_replaced(&node.env.exit).await,
+    }
+}
+
+/// Runs for ever: once a second with the default session, while another broker could take over.
+async fn probe_disk(node: &Broker, sessions: &BrokerSessions) {
+    let (clock, interval) = (&node.env.clock, sessions.timing().stall_max / 7);
+    let (mut probe, mut images) = (
+        DiskProbe::new(&node.env, &node.data_dir),
+        node.image.clone(),
+    );
+    loop {
+        let has_peer = images.wait_for(|image| has_others(image, node.config.node_id));
+        if has_peer.await.is_err() {
+            // The publisher is gone: the node is ending.
+            std::future::pending::<()>().await;
+        }
+        probe.probe().await;
+        clock.sleep_until(clock.now() + interval).await;
     }
 }
 
@@ -60,7 +80,9 @@ async fn check_health(
             awake_since = now;
         }
         sessions.note_running(now);
-        let writing = node.replicas.logs().writing_for();
+        let probing = node.env.waits.oldest(WaitCause::DataDisk);
+        let probing = probing.map(|since| now.since(since));
+        let writing = node.replicas.logs().writing_for().max(probing);
         let writing = writing.map(|time| time.min(now.since(awake_since)));
         let hangs =
             writing > Some(timing.stall_max) && has_others(&node.image(), node.config.node_id);
@@ -69,7 +91,7 @@ async fn check_health(
         if hangs && has_changed {
             tracing::error!(
                 event = "disk_hangs",
-                "a journal write is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
+                "a write to the journal or the data directory is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
             );
         }
         due = now + timing.heartbeat_interval;

@@ -179,3 +179,28 @@ async fn the_journal_of_one_node_hangs() {
     let told: &[(&str, &[usize])] = &[("disk_hangs", &[3]), ("was_fenced", &[3])];
     cluster.assert_told(told, &["broker_fenced"]).await;
 }
+
+/// No write reaches the journal, and without further clients no second thread blocks on the disk.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_disk_hangs_while_the_journal_is_on_another_device() {
+    let Some(disk) = Filesystem::new("a hung data disk beside a journal") else {
+        return;
+    };
+    let journals = crate::node::data_dir();
+    let journal = format!("chronik.journal.dir = {:?}\n", journals.path());
+    let mut cluster = Cluster::with(&(impatient() + &journal));
+    // The first node usually is the controller, too.
+    cluster.put_on(&disk, 1);
+    cluster.start_all();
+    let client = cluster.client(2).await;
+    client.create_topic(&topic("t", 3)).await.unwrap();
+    let whole = |told: &Told| told.in_sync(3);
+    cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+
+    let frozen = disk.freeze();
+    let without = |told: &Told| told.in_sync(2) && !told.brokers.contains_key(&1);
+    cluster.until_all_tell(&[2, 3], &["t"], without).await;
+    cluster.node(2).run("produce t", "a\n");
+    drop(frozen);
+    cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+}
