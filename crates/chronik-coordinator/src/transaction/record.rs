@@ -85,6 +85,7 @@ fn to_value(metadata: &TransactionMetadata) -> TransactionLogValue {
             TransactionVersion::V1 => 0,
             TransactionVersion::V2 => 2,
         },
+        owner_hash: 0,
     }
 }
 

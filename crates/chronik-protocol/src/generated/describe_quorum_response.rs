@@ -242,6 +242,12 @@ pub struct NodeImage {
     pub stalls: Vec<NodeStall>,
     /// v2+, tag 1
     pub intended_voters: Vec<i32>,
+    /// v2+, tag 10
+    pub budgets: Vec<NodeBudget>,
+    /// v2+, tag 11
+    pub pending_stage: Str,
+    /// v2+, tag 12
+    pub clock_skew_ms: i64,
 }
 
 impl Default for NodeImage {
@@ -254,6 +260,9 @@ impl Default for NodeImage {
             time_ms: 0,
             stalls: Vec::new(),
             intended_voters: Vec::new(),
+            budgets: Vec::new(),
+            pending_stage: Str::default(),
+            clock_skew_ms: 0,
         }
     }
 }
@@ -282,6 +291,9 @@ impl Wire for NodeImage {
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.stalls),
             1 => d.tagged(&mut m.intended_voters),
+            10 => d.tagged(&mut m.budgets),
+            11 => d.tagged(&mut m.pending_stage),
+            12 => d.tagged(&mut m.clock_skew_ms),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -300,6 +312,15 @@ impl Wire for NodeImage {
         }
         if !self.intended_voters.is_empty() {
             e.tagged(tags, 1, &self.intended_voters)?;
+        }
+        if !self.budgets.is_empty() {
+            e.tagged(tags, 10, &self.budgets)?;
+        }
+        if !self.pending_stage.is_empty() {
+            e.tagged(tags, 11, &self.pending_stage)?;
+        }
+        if self.clock_skew_ms != 0 {
+            e.tagged(tags, 12, &self.clock_skew_ms)?;
         }
         Ok(())
     }
@@ -328,6 +349,43 @@ impl Wire for NodeStall {
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.cause)?;
         e.write(&self.waited_ms)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`DescribeQuorumResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeBudget {
+    pub name: Str,
+    pub used: i64,
+    pub limit: i64,
+    pub is_critical: bool,
+    pub remedy: Str,
+}
+
+impl Wire for NodeBudget {
+    const MIN_WIRE: usize = 20;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.name = d.read()?;
+        m.used = d.read()?;
+        m.limit = d.read()?;
+        m.is_critical = d.read()?;
+        m.remedy = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.name)?;
+        e.write(&self.used)?;
+        e.write(&self.limit)?;
+        e.write(&self.is_critical)?;
+        e.write(&self.remedy)?;
         e.no_tags(true);
         Ok(())
     }

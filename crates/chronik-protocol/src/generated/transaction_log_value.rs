@@ -22,6 +22,8 @@ pub struct TransactionLogValue {
     pub transaction_start_timestamp_ms: i64,
     /// v1+, tag 2
     pub client_transaction_version: i16,
+    /// v1+, tag 10000
+    pub owner_hash: i64,
 }
 
 impl Default for TransactionLogValue {
@@ -38,6 +40,7 @@ impl Default for TransactionLogValue {
             transaction_last_update_timestamp_ms: 0,
             transaction_start_timestamp_ms: 0,
             client_transaction_version: 0,
+            owner_hash: 0,
         }
     }
 }
@@ -61,6 +64,7 @@ impl Wire for TransactionLogValue {
             1 => d.tagged(&mut m.next_producer_id),
             2 => d.tagged(&mut m.client_transaction_version),
             3 => d.tagged(&mut m.next_producer_epoch),
+            10000 => d.tagged(&mut m.owner_hash),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -92,6 +96,9 @@ impl Wire for TransactionLogValue {
         if self.next_producer_epoch != -1 {
             e.present(v >= 1, "NextProducerEpoch")?;
             e.tagged(tags, 3, &self.next_producer_epoch)?;
+        }
+        if v >= 1 && self.owner_hash != 0 {
+            e.tagged(tags, 10000, &self.owner_hash)?;
         }
         Ok(())
     }

@@ -198,6 +198,7 @@ fn image_of(node: &Broker) -> NodeImage {
         time_ms: node.env.clock.wall().as_millis(),
         stalls: stalls.collect(),
         intended_voters: intended_voters(node),
+        ..NodeImage::default()
     }
 }
 
