@@ -25,6 +25,11 @@ impl CoordinatorMemory {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// The size of the budget, in bytes.
+    pub const fn max(&self) -> usize {
+        self.max
+    }
+
     /// Whether there is as much left as is used: for what others need more, if they need it.
     pub fn is_half_free(&self) -> bool {
         self.used() <= self.max / 2

@@ -11,6 +11,7 @@
 //! [`TransactionShard`] holds the state, and [`MarkerQueue`] batches and retries the markers.
 //! Absent: two-phase commit (KIP-939).
 
+mod eviction;
 mod marker_queue;
 mod metadata;
 mod record;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use chronik_types::ProducerEpoch;
 
+pub use eviction::{EvictionPlan, Holdings, Owner};
 pub use marker_queue::{Destination, MarkerBatch, MarkerKey, MarkerQueue};
 pub use metadata::{Producer, TransactionMetadata, TransactionState};
 pub use request::{

@@ -8,6 +8,8 @@ use chronik_types::{
     TransactionVersion,
 };
 
+use super::eviction::Owner;
+
 /// The last epoch that a producer is given. The one after it is only for markers.
 pub(super) const EPOCH_MAX: ProducerEpoch = ProducerEpoch::new(i16::MAX - 1);
 
@@ -95,10 +97,12 @@ pub struct TransactionMetadata {
     pub partitions: BTreeSet<TopicPartition>,
     /// When the latest transaction started.
     pub started: Option<Timestamp>,
-    /// When the state last changed; the transactional id expires by it.
+    /// When the state last changed or EndTxn was repeated; the transactional id expires by it.
     pub updated: Timestamp,
     /// The protocol of the request that last changed the state.
     pub version: TransactionVersion,
+    /// The principal that the id's memory counts against.
+    pub owner: Owner,
 }
 
 impl TransactionMetadata {

@@ -7,7 +7,7 @@
 //!
 //! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous
 //! epoch, so it is derived: one below the current epoch if the producer id is the same, and otherwise
-//! the last epoch of the previous id.
+//! the last epoch of the previous id. The tagged field 10000, the hash of the owner, is Chronik's own.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use chronik_types::{
     TransactionVersion,
 };
 
+use super::eviction::Owner;
 use super::metadata::{EPOCH_MAX, Producer, TransactionMetadata, TransactionState};
 use crate::encoding::{Record, ReplayError, read_value, tagged};
 
@@ -85,7 +86,7 @@ fn to_value(metadata: &TransactionMetadata) -> TransactionLogValue {
             TransactionVersion::V1 => 0,
             TransactionVersion::V2 => 2,
         },
-        owner_hash: 0,
+        owner_hash: metadata.owner.0,
     }
 }
 
@@ -129,5 +130,6 @@ fn from_value(value: TransactionLogValue) -> Result<TransactionMetadata, ReplayE
         started: (started >= 0).then(|| Timestamp::from_millis(started)),
         updated: Timestamp::from_millis(value.transaction_last_update_timestamp_ms),
         version: TransactionVersion::from_level(value.client_transaction_version),
+        owner: Owner(value.owner_hash),
     })
 }

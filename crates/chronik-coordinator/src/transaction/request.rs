@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, ProducerId, TopicPartition, TransactionResult, TransactionVersion};
 
+use super::eviction::{EvictionPlan, Owner};
 use super::metadata::{Producer, TransactionMetadata, TransactionState};
 
 /// A request to a shard.
@@ -17,6 +18,8 @@ pub enum Request {
     Describe(Str),
     /// ListTransactions.
     List(ListFilter),
+    /// Removes one batch of the ids that the plan includes.
+    Evict(EvictionPlan),
     /// Waits for prepared transactions. It changes nothing, so it can be repeated if its response is lost.
     TakeMarkers {
         /// The last sequence number that the caller has; 0 at first.
@@ -38,6 +41,8 @@ pub struct ProducerRequest {
     pub operation: Operation,
     /// A producer id that was never used, after [`Reply::NeedsProducerId`].
     pub unused_id: Option<ProducerId>,
+    /// The caller, who becomes the id's owner with [`Operation::Init`].
+    pub owner: Owner,
 }
 
 /// What a [`ProducerRequest`] does.
@@ -102,6 +107,8 @@ pub enum Reply {
     Described(Box<TransactionMetadata>),
     /// To `List`.
     Listed(Vec<ListedTransaction>),
+    /// To `Evict`: the number of ids that were removed; 0 once none is left.
+    Evicted(usize),
     /// To `TakeMarkers`, in the order of their sequence numbers.
     Markers(Vec<PreparedTransaction>),
     /// Nothing was done: repeat the request with [`ProducerRequest::unused_id`].

@@ -7,6 +7,7 @@
 //! CONCURRENT_TRANSACTIONS. It is then decided behind the complete record, without waiting for that
 //! record's commit. Absent: the rules of each request (`transitions`).
 
+mod eviction;
 mod markers;
 mod producers;
 mod timers;
@@ -202,6 +203,7 @@ impl CoordinatorShard for TransactionShard {
             Request::MarkersWritten { sequence } => {
                 return self.markers_written(now, sequence, ticket);
             }
+            Request::Evict(plan) => return self.evict(now, &plan, ticket).into_decision(),
             Request::List(filter) => Reply::Listed(self.list(now, &filter)),
             Request::Describe(id) => match self.entries.get(&id) {
                 Some(metadata) => Reply::Described(Box::new(metadata.clone())),

@@ -19,6 +19,7 @@ use std::time::Duration;
 use chronik_types::{ErrorCode, Timestamp, TopicPartition, TransactionResult, TransactionVersion};
 use chronik_variants::BrokenVariant;
 
+use super::eviction::Owner;
 use super::metadata::{Producer, TransactionMetadata, TransactionState};
 use super::request::{Operation, Reply};
 
@@ -37,6 +38,7 @@ pub(super) enum Transition {
 pub(super) struct Rules {
     pub(super) now: Timestamp,
     pub(super) timeout_max: Duration,
+    pub(super) owner: Owner,
     /// A new producer id with its first epoch, if the request brought one.
     pub(super) unused: Option<Producer>,
 }
@@ -122,6 +124,7 @@ impl Rules {
             started: None,
             updated: self.now,
             version: TransactionVersion::V1,
+            owner: self.owner,
         };
         Ok(Transition::Write(metadata, Reply::Producer(producer)))
     }
@@ -192,7 +195,11 @@ impl Rules {
                 Ok(Transition::Write(metadata, Reply::Producer(continued)))
             }
             state if !bumps && state == TransactionState::Complete(result) => {
-                Ok(Transition::Keep(Reply::Producer(producer)))
+                let metadata = TransactionMetadata {
+                    updated: self.now,
+                    ..current.clone()
+                };
+                Ok(Transition::Write(metadata, Reply::Producer(producer)))
             }
             _ => Err(Reply::Failed(ErrorCode::InvalidTxnState)),
         }
@@ -209,6 +216,7 @@ impl Rules {
                 let producer = self.usable(current.producer)?;
                 let metadata = TransactionMetadata {
                     producer,
+                    updated: self.now,
                     ..current.clone()
                 };
                 Ok(Transition::Write(metadata, Reply::Producer(producer)))

@@ -1,5 +1,6 @@
 //! The transaction coordinator from outside, with a log in memory.
 
+mod eviction;
 mod markers;
 mod property;
 mod records;
@@ -9,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::transaction::{
-    FollowUp, Operation, PreparedTransaction, Producer, ProducerRequest, Reply, Request, Settings,
-    TransactionMetadata, TransactionShard,
+    FollowUp, Operation, Owner, PreparedTransaction, Producer, ProducerRequest, Reply, Request,
+    Settings, TransactionMetadata, TransactionShard,
 };
 use chronik_coordinator::{
     Answer, AppendFailed, CoordinatorMemory, CoordinatorShard, Decision, Now, Record, Ticket,
@@ -58,6 +59,8 @@ struct Coordinator {
     settings: Settings,
     log: Vec<Record>,
     now: Now,
+    /// The caller of the next requests.
+    owner: Owner,
     last_ticket: u64,
     last_producer_id: i64,
     last_sequence: u64,
@@ -78,6 +81,7 @@ impl Coordinator {
             settings,
             log: Vec::new(),
             now: Now::default(),
+            owner: Owner::default(),
             last_ticket: 0,
             last_producer_id: 0,
             last_sequence: 0,
@@ -101,6 +105,7 @@ impl Coordinator {
             transactional_id: transactional_id.into(),
             operation,
             unused_id: None,
+            owner: self.owner,
         }));
     }
 

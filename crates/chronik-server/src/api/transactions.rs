@@ -11,7 +11,7 @@ pub(super) mod list_transactions;
 
 use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
-use chronik_coordinator::transaction::{Operation, Producer, ProducerRequest};
+use chronik_coordinator::transaction::{Operation, Owner, Producer, ProducerRequest};
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
@@ -46,6 +46,7 @@ pub(super) async fn update_producer(
         transactional_id,
         operation,
         unused_id: None,
+        owner: Owner::of(&context.principal),
     };
     loop {
         let image = node.image();

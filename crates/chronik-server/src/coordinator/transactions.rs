@@ -3,6 +3,7 @@
 //! Absent: the rules (`chronik-coordinator`), the wire (`api/transactions`), and the sending of
 //! markers (`tasks/transaction_markers`).
 
+mod eviction;
 mod marker_source;
 mod metrics;
 
@@ -11,14 +12,14 @@ use std::sync::Arc;
 use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::CoordinatorMemory;
 use chronik_coordinator::transaction::{
-    ListFilter, ListedTransaction, Operation, Producer, ProducerRequest, Reply, Request, Settings,
-    TransactionMetadata, TransactionShard, TransactionState,
+    ListFilter, ListedTransaction, Operation, Owner, Producer, ProducerRequest, Reply, Request,
+    Settings, TransactionMetadata, TransactionShard, TransactionState,
 };
 use chronik_io::Env;
 use chronik_protocol::Str;
 use chronik_settings::NodeConfig;
 use chronik_types::{
-    ErrorCode, PartitionId, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition,
+    ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition,
     TransactionVersion,
 };
 
@@ -32,6 +33,8 @@ use crate::replica::manager::ReplicaManager;
 pub(crate) struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard>,
     pub(crate) metrics: TransactionMetrics,
+    /// The earliest time of the next eviction; locked while one runs.
+    next_eviction: tokio::sync::Mutex<Instant>,
 }
 
 impl TransactionCoordinator {
@@ -54,7 +57,13 @@ impl TransactionCoordinator {
         Self {
             runtime: CoordinatorRuntime::new(env, config.node_id, replicas, settings),
             metrics: TransactionMetrics::default(),
+            next_eviction: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// The budget of all transactional ids.
+    pub(crate) fn memory(&self) -> &CoordinatorMemory {
+        &self.runtime.settings.memory
     }
 
     /// The partition of `__transaction_state` that stores a transactional id.
@@ -74,6 +83,9 @@ impl TransactionCoordinator {
         request: ProducerRequest,
     ) -> Result<Option<Producer>, ErrorCode> {
         let shard = self.place(image, &request.transactional_id)?;
+        if matches!(request.operation, Operation::Init { .. }) {
+            Box::pin(self.evict_if_nearly_full()).await;
+        }
         match self.ask(shard, Request::Producer(request)).await? {
             Reply::Producer(producer) => Ok(Some(producer)),
             Reply::NeedsProducerId => Ok(None),
@@ -180,6 +192,7 @@ impl TransactionCoordinator {
             transactional_id: transactional_id.into(),
             operation,
             unused_id: None,
+            owner: Owner::default(),
         });
         let shard = self.place(image, transactional_id)?;
         self.ask(shard, request).await
@@ -195,7 +208,7 @@ impl TransactionCoordinator {
                     tracing::warn!(
                         event = "transaction_memory_full",
                         refused,
-                        "refused a transactional id or partition: the memory for transactions is used up; raise chronik.memory.budget.bytes or lower transactional.id.expiration.ms"
+                        "refused a transactional id or partition: the memory for transactions is used up and no id has been idle long enough to evict it; reuse ids, or raise chronik.memory.budget.bytes"
                     );
                 }
                 Err(ErrorCode::CoordinatorNotAvailable)

@@ -108,6 +108,7 @@ impl TransactionShard {
         let rules = Rules {
             now: now.wall,
             timeout_max: self.settings.timeout_max,
+            owner: request.owner,
             unused: request.unused_id.map(|id| Producer { id, epoch }),
         };
         let is_end = matches!(request.operation, Operation::End { .. });

@@ -15,9 +15,9 @@ use crate::{Decision, Now};
 /// The first check for expired ids comes early: leadership may move more often than the interval.
 const FIRST_EXPIRY_CHECK: Duration = Duration::from_secs(60);
 /// Ids that one step of the check reads.
-const EXPIRY_IDS_MAX: usize = 1024;
+pub(super) const EXPIRY_IDS_MAX: usize = 1024;
 /// Bytes of ids after which a batch of tombstones ends.
-const EXPIRY_BYTES_MAX: usize = 64 << 10;
+pub(super) const EXPIRY_BYTES_MAX: usize = 64 << 10;
 
 /// A deadline of the shard.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

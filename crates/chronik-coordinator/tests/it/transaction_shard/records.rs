@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chronik_coordinator::ReplayError;
-use chronik_types::{TransactionResult, TransactionVersion};
+use chronik_types::{Principal, TransactionResult, TransactionVersion};
 
 use super::*;
 
@@ -72,5 +72,20 @@ fn a_truncated_record_or_an_unknown_state_is_an_error() {
     assert_eq!(
         read(unknown.into()),
         Err(ReplayError::UnknownTransactionState(9))
+    );
+}
+
+#[test]
+fn the_owner_is_stored_in_a_tagged_field_of_its_own() {
+    // The first of Kafka's values, with the tag 10000 in place of its empty list of tags.
+    const OWNED: &str = "000100000000000000017ffe00002710000000000000000003e8ffffffffffffffff01904e08e8edf629434feb50";
+    let mut coordinator = Coordinator::new(settings(32_766));
+    coordinator.owner = Owner::of(&Principal::user("alice"));
+    coordinator.advance(Duration::from_secs(1));
+    coordinator.call(ID, init(None));
+    assert_eq!(coordinator.log[0].value, Some(bytes(OWNED)));
+    assert_eq!(
+        read(bytes(OWNED)).unwrap().unwrap().owner,
+        coordinator.owner
     );
 }

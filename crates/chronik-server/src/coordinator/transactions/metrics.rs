@@ -19,6 +19,7 @@ pub(crate) struct TransactionMetrics {
     pub(crate) markers_pending: Gauge,
     pub(crate) marker_retries: Counter,
     pub(super) refused_for_memory: Counter,
+    pub(super) evicted: Counter,
 }
 
 impl TransactionCoordinator {
@@ -49,6 +50,8 @@ impl TransactionCoordinator {
         counter("transaction_timeouts", help, &metrics.timeouts);
         let help = "Attempts to write a marker to a partition that failed and are retried.";
         counter("transaction_marker_retries", help, &metrics.marker_retries);
+        let help = "Idle transactional ids that were removed early to free memory.";
+        counter("transactional_ids_evicted", help, &metrics.evicted);
         let help = "Requests refused because the memory for transactions is used up.";
         counter(
             "transaction_memory_refusals",

@@ -1,48 +1,19 @@
-//! Wall clocks that are a minute apart.
-//!
-//! `libfaketime` tells a process another time of day and leaves its monotonic clock alone. Where it is
-//! not installed, and outside of CI, the test says so by name and passes.
-
-use std::path::{Path, PathBuf};
+//! Wall clocks that differ between the nodes.
 
 use super::super::Cluster;
 use super::super::load::Load;
 use super::super::status::{json, status};
 use super::{SMALL, replaced};
-use crate::filesystem::skip;
-
-/// Where Debian has it: in the folder of the machine's architecture.
-fn libfaketime() -> Option<PathBuf> {
-    let mut folders = std::fs::read_dir("/usr/lib").ok()?;
-    folders.find_map(|folder| {
-        let library = folder.ok()?.path().join("faketime/libfaketime.so.1");
-        library.is_file().then_some(library)
-    })
-}
-
-impl Cluster {
-    /// Has the clock of a node that is still to be started be wrong by so many seconds.
-    fn set_clock(&mut self, library: &Path, id: usize, seconds: i64) {
-        let environment = [
-            ("LD_PRELOAD", library.display().to_string()),
-            ("FAKETIME", format!("{seconds:+}")),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-            // A process that is killed would leave its shared memory behind.
-            ("FAKETIME_DISABLE_SHM", "1".to_owned()),
-        ];
-        self.nodes.launcher_mut(id).envs(environment);
-    }
-}
+use crate::faketime::Faketime;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
-    let Some(library) = libfaketime() else {
-        let why = "libfaketime is not installed (`cargo xtask setup --system`)";
-        return skip("clocks that are a minute apart", why);
+    let Some(faketime) = Faketime::find("clocks that are a minute apart") else {
+        return;
     };
     let mut cluster = Cluster::with(SMALL);
-    cluster.set_clock(&library, 1, -60);
-    cluster.set_clock(&library, 3, 60);
+    faketime.shift(cluster.nodes.launcher_mut(1), -60);
+    faketime.shift(cluster.nodes.launcher_mut(3), 60);
     cluster.start_all();
     let load = Load::start(&cluster).await;
 

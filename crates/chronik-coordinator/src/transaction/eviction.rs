@@ -1,0 +1,98 @@
+//! Chooses the transactional ids to remove early when their memory is nearly used up.
+//!
+//! The budget belongs to the node, so each shard reports its [`Holdings`], and one [`EvictionPlan`] is made
+//! for all of them. It takes the longest idle ids of the owner that holds most. An owner with less than half
+//! of the largest holding loses nothing, so one application cannot push out the ids of the others.
+
+use std::collections::{BTreeMap, BinaryHeap};
+
+use chronik_types::{Principal, Timestamp};
+
+/// The principal that last initialized a transactional id, as a hash of its name. The default stands for
+/// anonymous clients, and for records that name no owner.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Owner(pub(super) i64);
+
+impl Owner {
+    /// The hash is 64-bit FNV-1a. It is stored, so it must not change.
+    pub fn of(principal: &Principal) -> Self {
+        if *principal == Principal::anonymous() {
+            return Self::default();
+        }
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        let hash = principal.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step);
+        Self(i64::from_be_bytes(hash.to_be_bytes()))
+    }
+}
+
+/// The memory that each owner holds, and which of it may be evicted.
+#[derive(Debug, Default)]
+pub struct Holdings(BTreeMap<Owner, Holding>);
+
+#[derive(Debug, Default)]
+struct Holding {
+    bytes: usize,
+    /// The last use and the bytes of each id that may be evicted.
+    idle: Vec<(Timestamp, usize)>,
+}
+
+/// For each owner that loses ids, the last use of the newest of them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct EvictionPlan {
+    cutoffs: BTreeMap<Owner, Timestamp>,
+    bytes: usize,
+}
+
+impl Holdings {
+    /// Counts one id; `idle_since` is `None` if it may not be evicted.
+    pub(super) fn add(&mut self, owner: Owner, bytes: usize, idle_since: Option<Timestamp>) {
+        let holding = self.0.entry(owner).or_default();
+        holding.bytes += bytes;
+        holding.idle.extend(idle_since.map(|since| (since, bytes)));
+    }
+
+    /// Adds the holdings of another shard.
+    pub fn merge(&mut self, other: Self) {
+        for (owner, other) in other.0 {
+            let holding = self.0.entry(owner).or_default();
+            holding.bytes += other.bytes;
+            holding.idle.extend(other.idle);
+        }
+    }
+
+    /// A plan that frees `wanted` bytes, or as many as the rules allow.
+    pub fn plan(self, wanted: usize) -> EvictionPlan {
+        let by_size = self.0.into_iter().map(|(owner, mut holding)| {
+            holding.idle.sort_unstable_by(|a, b| b.cmp(a));
+            (holding.bytes, owner, holding.idle)
+        });
+        let mut by_size: BinaryHeap<_> = by_size.collect();
+        let (mut plan, mut largest_kept) = (EvictionPlan::default(), 0_usize);
+        while plan.bytes < wanted
+            && let Some((held, owner, mut idle)) = by_size.pop()
+            && held >= largest_kept / 2
+        {
+            match idle.pop() {
+                Some((since, bytes)) => {
+                    plan.cutoffs.insert(owner, since);
+                    plan.bytes += bytes;
+                    by_size.push((held - bytes, owner, idle));
+                }
+                None => largest_kept = largest_kept.max(held),
+            }
+        }
+        plan
+    }
+}
+
+impl EvictionPlan {
+    /// The bytes that it frees at least, unless ids are used again meanwhile.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn includes(&self, owner: Owner, idle_since: Timestamp) -> bool {
+        let cutoff = self.cutoffs.get(&owner);
+        cutoff.is_some_and(|cutoff| idle_since <= *cutoff)
+    }
+}

@@ -1,0 +1,63 @@
+//! Removes idle transactional ids before they expire, so that new ones find memory.
+//!
+//! Absent: which ids go (`chronik-coordinator`).
+
+use std::time::Duration;
+
+use chronik_coordinator::transaction::{Holdings, Reply, Request, TransactionShard};
+
+use super::TransactionCoordinator;
+
+/// Eviction begins above this percentage of the budget, which is below that of the status's warning.
+const START_PERCENT: usize = 85;
+/// One round reads every id, so it frees this percentage at once.
+const ROUND_PERCENT: usize = 5;
+/// The pause after a round that found too few idle ids.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl TransactionCoordinator {
+    /// Runs one round if the budget is nearly used up and no other request runs one.
+    pub(super) async fn evict_if_nearly_full(&self) {
+        let (clock, percent) = (&self.runtime.env.clock, self.memory().max() / 100);
+        if self.memory().used() <= percent * START_PERCENT {
+            return;
+        }
+        let next = self.next_eviction.try_lock().ok();
+        let Some(mut next) = next.filter(|next| **next <= clock.now()) else {
+            return;
+        };
+        let now = clock.wall();
+        let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
+        for shard in self.runtime.shards() {
+            let look = move |shard: &TransactionShard| shard.holdings(now);
+            // A shard that is loading or leaving is left out.
+            if let Ok(of_shard) = self.runtime.look(shard, look).await {
+                holdings.merge(of_shard);
+                shards.push(shard);
+            }
+        }
+        let wanted = percent * ROUND_PERCENT;
+        let (plan, mut evicted) = (holdings.plan(wanted), 0);
+        if plan.bytes() == 0 {
+            shards.clear();
+        }
+        for shard in shards {
+            while let Ok(Reply::Evicted(count @ 1..)) =
+                self.ask(shard, Request::Evict(plan.clone())).await
+            {
+                evicted += count as u64;
+            }
+        }
+        if plan.bytes() < wanted || evicted == 0 {
+            *next = clock.now() + PAUSE;
+        }
+        if evicted > 0 {
+            self.metrics.evicted.inc_by(evicted);
+            tracing::info!(
+                event = "transactional_ids_evicted",
+                evicted,
+                "removed idle transactional ids before their expiration, because their memory is nearly used up"
+            );
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Budgets that run out: what the node frees, and what the operator sees.
+
+use chronik_client::Connection;
+use chronik_protocol::generated as m;
+use chronik_testkit::Launcher;
+use chronik_types::ErrorCode;
+
+use crate::faketime::Faketime;
+use crate::node::{BINARY, Node, data_dir};
+use crate::wire::READ_MAX;
+
+/// A few hundred such ids fill the budget.
+fn long_id(number: usize) -> String {
+    format!("{number:030000}")
+}
+
+/// Waits until the node coordinates transactional ids, and has loaded them.
+async fn connect(node: &Node) -> Connection {
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    let find = m::FindCoordinatorRequest {
+        key: "any".into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    let loaded = async {
+        while node.metric("chronik_transaction_shards_loaded") < 2.0 {
+            connection.call(&find, 3).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(READ_MAX, loaded).await.unwrap();
+    connection
+}
+
+async fn init(connection: &Connection, number: usize) -> i16 {
+    let request = m::InitProducerIdRequest {
+        transactional_id: Some(long_id(number).into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    connection.call(&request, 4).await.unwrap().error_code
+}
+
+#[tokio::test]
+async fn idle_transactional_ids_are_evicted_for_new_ones_but_not_within_an_hour() {
+    let Some(faketime) = Faketime::find("the eviction of transactional ids") else {
+        return;
+    };
+    let dir = data_dir();
+    let mut launcher = Launcher::new(BINARY, dir.path());
+    launcher.setting("chronik.memory.budget.bytes", "16777216");
+    launcher.setting("transaction.state.log.num.partitions", "2");
+    let node = Node(launcher.start().unwrap());
+    let (connection, mut count) = (connect(&node).await, 0);
+    while init(&connection, count).await == 0 {
+        count += 1;
+    }
+    let refused = ErrorCode::CoordinatorNotAvailable.code();
+    assert_eq!((count, init(&connection, count).await), (276, refused));
+    assert_eq!(node.terminate(), Some(0));
+
+    faketime.shift(&mut launcher, 3700);
+    let node = Node(launcher.start().unwrap());
+    let connection = connect(&node).await;
+    for number in count..count + 20 {
+        assert_eq!(init(&connection, number).await, 0);
+    }
+    let request = m::DescribeTransactionsRequest {
+        transactional_ids: [0, 1, 150, count - 1].map(|n| long_id(n).into()).into(),
+    };
+    let states = connection
+        .call(&request, 0)
+        .await
+        .unwrap()
+        .transaction_states;
+    let is_kept: Vec<_> = states.iter().map(|state| state.error_code == 0).collect();
+    assert_eq!(is_kept, [false, false, true, true]);
+    assert!(node.metric("chronik_transactional_ids_evicted_total") >= 20.0);
+}

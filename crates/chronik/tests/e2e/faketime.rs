@@ -1,0 +1,40 @@
+//! Gives a node another wall clock with `libfaketime`, which leaves its monotonic clock alone.
+
+use std::path::PathBuf;
+
+use chronik_testkit::Launcher;
+
+use crate::filesystem::skip;
+
+/// The installed library.
+pub(crate) struct Faketime(PathBuf);
+
+impl Faketime {
+    /// Looks where Debian has it. Without it, and outside of CI, the test says so by name and passes.
+    pub(crate) fn find(test: &str) -> Option<Self> {
+        let folders = std::fs::read_dir("/usr/lib")
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
+        let library = libraries.find(|library| library.is_file());
+        if library.is_none() {
+            skip(
+                test,
+                "libfaketime is not installed (`cargo xtask setup --system`)",
+            );
+        }
+        library.map(Self)
+    }
+
+    /// Makes the clock of the launcher's next processes wrong by so many seconds.
+    pub(crate) fn shift(&self, launcher: &mut Launcher, seconds: i64) {
+        launcher.envs([
+            ("LD_PRELOAD", self.0.display().to_string()),
+            ("FAKETIME", format!("{seconds:+}")),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+            // A process that is killed would leave its shared memory behind.
+            ("FAKETIME_DISABLE_SHM", "1".to_owned()),
+        ]);
+    }
+}
