@@ -57,6 +57,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within four hours."
           description: "A node with a full disk rejects writes."
+      - alert: ChronikBudgetNearlyUsedUp
+        expr: chronik_budget_used / chronik_budget_limit >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its {{ $labels.budget }} budget."
+          description: "At the limit it refuses new entries. `chronik cluster status` names the remedy."
       - alert: ChronikRequestsStalled
         expr: chronik_stall_seconds > 10
         for: 1m

@@ -58,7 +58,7 @@ pub use operations::{
 pub use producers::ActiveProducer;
 pub use quotas::{QuotaEntity, QuotaLimits};
 pub use status::{
-    NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,
+    NodeBudget, NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,
     ReplicatedTopic,
 };
 pub use transactions::{DescribedTransaction, ListedTransaction, TransactionFilter};

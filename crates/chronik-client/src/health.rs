@@ -7,6 +7,7 @@
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters.
 
+mod budgets;
 mod levels;
 mod overview;
 mod status;
@@ -150,6 +151,7 @@ impl Health {
         }
         health.problems.extend(transactions::hanging(overview));
         health.warnings.extend(single_point_of_failure(overview));
+        budgets::add_to(&mut health, overview);
         let levels = overview.operations.as_ref().map(Levels::of);
         health
             .remarks

@@ -30,8 +30,8 @@ pub use client::{
 pub use client::{
     Client, ClientOptions, CompactionProgress, CompactionState, ConfigChange, ConfigEntry,
     ConfigSource, ConfigTarget, CreatedTopic, DescribedGroup, Election, GroupEvent, GroupMember,
-    GroupOffsets, IfMissing, ListedGroup, ListedOffset, NewTopic, NextDeletion, NodeDisk,
-    NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
+    GroupOffsets, IfMissing, ListedGroup, ListedOffset, NewTopic, NextDeletion, NodeBudget,
+    NodeDisk, NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
     RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
 pub use client::{

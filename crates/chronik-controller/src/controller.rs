@@ -12,6 +12,7 @@ mod configs;
 pub(crate) mod credentials;
 mod elections;
 mod features;
+mod limits;
 mod moves;
 mod operations;
 mod partitions;

@@ -416,6 +416,24 @@ impl GroupShard {
         facts
     }
 
+    /// For each limit of a shard: its name, the usage and the limit.
+    pub fn limit_usage(&self) -> [(&'static str, usize, usize); 3] {
+        let (shared, settings) = (&self.shared, &self.shared.settings);
+        [
+            (
+                "groups_per_partition",
+                self.groups.len(),
+                settings.groups_max,
+            ),
+            ("offsets_per_partition", self.offsets, settings.offsets_max),
+            (
+                "member_bytes_per_partition",
+                shared.held_bytes,
+                settings.held_bytes_max,
+            ),
+        ]
+    }
+
     /// The ids of all groups.
     pub fn group_ids(&self) -> impl Iterator<Item = &Str> {
         self.groups.keys()

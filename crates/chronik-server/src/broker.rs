@@ -4,6 +4,7 @@
 
 pub(crate) mod authentication;
 mod authorization;
+pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
 pub(crate) mod message_format;
 pub(crate) mod node_reports;

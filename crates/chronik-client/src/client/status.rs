@@ -82,6 +82,23 @@ pub struct NodeImage {
     pub stalls: Vec<(String, Duration)>,
     /// The nodes that it expects to be voters, because they are listed or were added.
     pub intended_voters: Vec<NodeId>,
+    /// Its budgets; empty for a node that does not report them.
+    pub budgets: Vec<NodeBudget>,
+}
+
+/// Something that a node has a limited amount of.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeBudget {
+    /// Its name, as in the metric `chronik_budget_used`.
+    pub name: String,
+    /// In bytes or entries; it can exceed the limit after a failover.
+    pub used: u64,
+    /// In the same unit.
+    pub limit: u64,
+    /// Whether new producers or consumers cannot work once it is used up.
+    pub is_critical: bool,
+    /// What an operator can do about it.
+    pub remedy: String,
 }
 
 /// The room on a node's disk, in bytes.
@@ -219,6 +236,7 @@ impl Client {
                     .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
                     .collect(),
                 intended_voters: nodes(image.intended_voters),
+                budgets: image.budgets.iter().map(budget).collect(),
             }))
         })
     }
@@ -342,6 +360,16 @@ impl Client {
             Some(addr) => self.connection(addr).await?.ask(request).await,
             None => self.ask_any(request).await,
         }
+    }
+}
+
+fn budget(budget: &m::describe_quorum_response::NodeBudget) -> NodeBudget {
+    NodeBudget {
+        name: budget.name.to_string(),
+        used: u64::try_from(budget.used).unwrap_or(0),
+        limit: u64::try_from(budget.limit).unwrap_or(0),
+        is_critical: budget.is_critical,
+        remedy: budget.remedy.to_string(),
     }
 }
 

@@ -47,6 +47,7 @@ fn healthy() -> Overview {
         image: Some(Ok(NodeImage {
             stalls: Vec::new(),
             intended_voters: Vec::new(),
+            budgets: Vec::new(),
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,

@@ -26,7 +26,7 @@ const CONFIGS_MAX: usize = 1_000;
 const CONFIGS_BYTES_MAX: usize = 1 << 20;
 /// The most groups and client metrics subscriptions with configurations: unlike topics and
 /// brokers they need not exist.
-const NAMED_RESOURCES_MAX: usize = 100_000;
+pub(super) const NAMED_RESOURCES_MAX: usize = 100_000;
 /// What the cluster says for all topics alike.
 const MIN_ISR: &str = "min.insync.replicas";
 

@@ -16,7 +16,7 @@ use crate::record::MetadataRecord;
 use crate::response::{ApiError, ItemResult};
 
 /// Any user may create tokens, so their number and size are limited.
-const TOKENS_MAX: usize = 50_000;
+pub(super) const TOKENS_MAX: usize = 50_000;
 pub(crate) const TOKENS_PER_OWNER_MAX: usize = 2_000;
 /// The length of a token's owner, requester and renewers together.
 const PRINCIPAL_BYTES_MAX: usize = 4096;

@@ -13,14 +13,15 @@ use std::time::Duration;
 use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::describe_quorum_request::DescribeQuorumRequest;
 use chronik_protocol::generated::describe_quorum_response::{
-    DescribeQuorumResponse, Listener, Node, NodeImage, NodeStall, PartitionData, ReplicaState,
-    TopicData,
+    DescribeQuorumResponse, Listener, Node, NodeBudget, NodeImage, NodeStall, PartitionData,
+    ReplicaState, TopicData,
 };
 use chronik_settings::Endpoint;
 use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, Timestamp, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
+use crate::broker::budget_usage::BudgetUsage;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
 use crate::telemetry::stalls::Stall;
 
@@ -75,7 +76,13 @@ impl Handler for DescribeQuorum {
                 "This server does not host this topic-partition.",
             )
         };
-        response.image = request.include_image.then(|| image_of(node));
+        if request.include_image {
+            let budgets = Box::pin(node.budget_usage()).await;
+            response.image = Some(NodeImage {
+                budgets: budgets.iter().map(budget).collect(),
+                ..image_of(node)
+            });
+        }
         response.into()
     }
 }
@@ -215,6 +222,16 @@ fn intended_voters(node: &Broker) -> Vec<i32> {
     let added = image.node_intents();
     let added = added.filter_map(|(id, intent)| (intent.vote == Some(true)).then_some(id));
     listed.chain(added).map(|id| id.get()).collect()
+}
+
+fn budget(usage: &BudgetUsage) -> NodeBudget {
+    NodeBudget {
+        name: usage.name.into(),
+        used: i64::try_from(usage.used).unwrap_or(i64::MAX),
+        limit: i64::try_from(usage.limit).unwrap_or(i64::MAX),
+        is_critical: usage.is_critical,
+        remedy: usage.remedy.into(),
+    }
 }
 
 fn offset(end: u64) -> i64 {

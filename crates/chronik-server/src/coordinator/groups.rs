@@ -142,6 +142,25 @@ impl GroupCoordinator {
         self.runtime.shards()
     }
 
+    /// The budget of all groups.
+    pub(crate) fn memory(&self) -> &CoordinatorMemory {
+        &self.runtime.settings.room
+    }
+
+    /// For each limit of a shard: its name, the usage of the fullest loaded shard, and the limit.
+    pub(crate) async fn shard_limit_usage(&self) -> Vec<(&'static str, usize, usize)> {
+        let mut fullest = Vec::new();
+        for shard in self.shards() {
+            if let Ok(usage) = self.runtime.look(shard, GroupShard::limit_usage).await {
+                fullest.resize(usage.len(), ("", 0, 0));
+                for (fullest, usage) in fullest.iter_mut().zip(usage) {
+                    *fullest = usage.max(*fullest);
+                }
+            }
+        }
+        fullest
+    }
+
     /// What happened to a group of a shard, the oldest first.
     pub(crate) async fn events(
         &self,

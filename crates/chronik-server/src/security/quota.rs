@@ -127,6 +127,11 @@ impl Quotas {
         self.connections.add_metrics(scrape);
     }
 
+    /// The open connections of all client listeners.
+    pub(crate) fn connection_count(&self) -> usize {
+        self.connections.count()
+    }
+
     fn add_usage(&self, scrape: &mut Scrape) {
         let (now, windows) = (self.clock.now(), self.windows);
         let of_rates = |table: &Table<ClientKey, SampledRate>| {

@@ -57,6 +57,9 @@ async fn idle_transactional_ids_are_evicted_for_new_ones_but_not_within_an_hour(
     }
     let refused = ErrorCode::CoordinatorNotAvailable.code();
     assert_eq!((count, init(&connection, count).await), (276, refused));
+    let (code, status) = node.command(&["cluster", "status"]);
+    let problem = "problem: node 1 has used up its transaction_memory budget: reuse";
+    assert!(code == Some(1) && status.contains(problem), "{status}");
     assert_eq!(node.terminate(), Some(0));
 
     faketime.shift(&mut launcher, 3700);
@@ -76,4 +79,23 @@ async fn idle_transactional_ids_are_evicted_for_new_ones_but_not_within_an_hour(
     let is_kept: Vec<_> = states.iter().map(|state| state.error_code == 0).collect();
     assert_eq!(is_kept, [false, false, true, true]);
     assert!(node.metric("chronik_transactional_ids_evicted_total") >= 20.0);
+    let (code, status) = node.command(&["cluster", "status"]);
+    assert!(code == Some(0) && !status.contains("budget"), "{status}");
+}
+
+#[test]
+fn a_budget_that_nears_its_end_is_a_warning_in_the_status_and_the_console_and_a_metric() {
+    let dir = data_dir();
+    let node = Node::start_with(dir.path(), &["--set", "chronik.partitions.per.node.max=10"]);
+    let warning = "node 1 uses 90% of its partitions budget";
+    node.run("topic create a --partitions 8", "");
+    assert!(!node.run("cluster status", "").contains("budget"));
+    node.run("topic create b --partitions 1", "");
+    let status = node.run("cluster status", "");
+    assert!(status.contains(&format!("warning: {warning}")), "{status}");
+    let page = node.get("/api/v1/cluster");
+    assert!(page.contains(warning), "{page}");
+    let series =
+        ["used", "limit"].map(|name| format!("chronik_budget_{name}{{budget=\"partitions\"}}"));
+    assert_eq!(series.map(|series| node.metric(&series)), [9.0, 10.0]);
 }

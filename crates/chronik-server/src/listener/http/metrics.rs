@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_io::{ProcessUsage, task};
 use chronik_types::{Timestamp, TopicId};
 
-use crate::broker::Broker;
+use crate::broker::{Broker, budget_usage};
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::scrape::Scrape;
 use crate::telemetry::{log_metrics, process_metrics, stalls};
@@ -23,6 +23,7 @@ pub(super) async fn render(node: &Broker) -> String {
     add_open_transactions(&mut scrape, node);
     add_replication(&mut scrape, node);
     add_resources(&mut scrape, node);
+    budget_usage::add_metrics(&mut scrape, &node.budget_usage().await);
     node.security.quotas.add_metrics(&mut scrape);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());

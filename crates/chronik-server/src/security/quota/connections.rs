@@ -76,6 +76,10 @@ impl Limit {
 }
 
 impl Connections {
+    pub(super) fn count(&self) -> usize {
+        self.state.lock().by_listener.values().sum::<u32>() as usize
+    }
+
     pub(super) fn add_metrics(&self, scrape: &mut Scrape) {
         let reached = self.state.lock().reached;
         let help = "New connections that a limit closed or delayed.";

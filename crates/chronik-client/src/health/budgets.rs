@@ -1,0 +1,32 @@
+//! The budgets of nodes that are nearly or wholly used up, as warnings and problems.
+
+use super::{Health, Overview};
+
+/// From this percentage on a budget gets a warning. The alert rule has the same threshold.
+const WARNING_PERCENT: u64 = 90;
+/// From this percentage on the rest is too small to count on.
+const EXHAUSTED_PERCENT: u64 = 99;
+
+pub(super) fn add_to(health: &mut Health, overview: &Overview) {
+    for (id, node) in &overview.nodes {
+        let budgets = overview.image_of(*id).into_iter();
+        for budget in budgets.flat_map(|image| &image.budgets) {
+            let percent = budget.used.saturating_mul(100).checked_div(budget.limit);
+            let (name, remedy) = (&budget.name, &budget.remedy);
+            match percent.unwrap_or(0) {
+                // A full disk is a problem of its own.
+                _ if name == "disk_space" && node.is_full() => {}
+                EXHAUSTED_PERCENT.. if budget.is_critical => {
+                    let problem = format!("node {id} has used up its {name} budget: {remedy}");
+                    health.problems.push(problem);
+                }
+                percent @ WARNING_PERCENT.. => {
+                    let warning =
+                        format!("node {id} uses {percent}% of its {name} budget: {remedy}");
+                    health.warnings.push(warning);
+                }
+                _ => {}
+            }
+        }
+    }
+}

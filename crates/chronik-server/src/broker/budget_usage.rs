@@ -1,0 +1,152 @@
+//! How much of each lasting budget a node uses, for `chronik cluster status`, the console and `/metrics`.
+//!
+//! Absent: the memory for requests, responses and codecs, which is full whenever clients are faster than
+//! the node. A long wait for it is a stall (`telemetry::stalls`).
+
+use std::time::Duration;
+
+use chronik_io::{ProcessUsage, task};
+use prometheus_client::metrics::MetricType;
+
+use super::Broker;
+use crate::telemetry::scrape::Scrape;
+
+/// A status must not wait for coordinators that a hanging disk blocks.
+const SHARDS_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// One budget.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BudgetUsage {
+    pub(crate) name: &'static str,
+    pub(crate) used: u64,
+    pub(crate) limit: u64,
+    /// Whether new producers or consumers cannot work once it is used up.
+    pub(crate) is_critical: bool,
+    pub(crate) remedy: &'static str,
+}
+
+impl BudgetUsage {
+    const fn new((name, used, limit): (&'static str, usize, usize), remedy: &'static str) -> Self {
+        Self {
+            name,
+            used: used as u64,
+            limit: limit as u64,
+            is_critical: false,
+            remedy,
+        }
+    }
+
+    const fn critical(self) -> Self {
+        Self {
+            is_critical: true,
+            ..self
+        }
+    }
+}
+
+impl Broker {
+    /// Every budget that has a limit on this node.
+    pub(crate) async fn budget_usage(&self) -> Vec<BudgetUsage> {
+        let mut all = self.coordinator_budgets().await;
+        all.extend(self.connection_budgets());
+        all.extend(self.metadata_budgets());
+        all.extend(self.disk_budget());
+        let open_files = task::blocking(ProcessUsage::read).await.open_files;
+        all.extend(open_files.map(|used| BudgetUsage {
+            used,
+            ..BudgetUsage::new(
+                ("open_files", 0, chronik_io::open_files_max()),
+                "raise the open file limit",
+            )
+        }));
+        all.retain(|budget| budget.limit > 0);
+        all
+    }
+
+    async fn coordinator_budgets(&self) -> Vec<BudgetUsage> {
+        let (ids, groups) = (self.transactions.memory(), self.groups.memory());
+        let mut all = vec![
+            BudgetUsage::new(
+                ("transaction_memory", ids.used(), ids.max()),
+                "reuse transactional ids, or raise chronik.memory.budget.bytes",
+            ),
+            BudgetUsage::new(
+                ("group_memory", groups.used(), groups.max()),
+                "delete unused groups, or raise chronik.memory.budget.bytes",
+            ),
+        ];
+        let shards = tokio::time::timeout(SHARDS_WAIT_MAX, self.groups.shard_limit_usage());
+        let shards = shards.await.into_iter().flatten();
+        all.extend(shards.map(|usage| BudgetUsage::new(usage, "delete or shrink consumer groups")));
+        all.into_iter().map(BudgetUsage::critical).collect()
+    }
+
+    fn connection_budgets(&self) -> [BudgetUsage; 3] {
+        let (image, slots) = (self.image(), &self.budgets.connection_slots);
+        let max = self.in_force(&image).broker("max.connections");
+        let max = max.and_then(|max| max.text.trim().parse().ok());
+        let (open, sessions) = (
+            self.security.quotas.connection_count(),
+            self.fetch_sessions.count(),
+        );
+        [
+            BudgetUsage::new(
+                ("connection_memory", slots.used(), slots.total()),
+                "close idle clients, or raise chronik.memory.budget.bytes",
+            ),
+            BudgetUsage::new(
+                ("connections", open, max.unwrap_or(0)),
+                "close idle clients, or raise max.connections",
+            ),
+            BudgetUsage::new(
+                ("fetch_sessions", sessions, self.config.fetch_sessions_max),
+                "raise max.incremental.fetch.session.cache.slots",
+            ),
+        ]
+    }
+
+    /// Only the controller reports the limits of the whole cluster.
+    fn metadata_budgets(&self) -> Vec<BudgetUsage> {
+        let (image, config) = (self.image(), &self.config);
+        let replicas = image.replica_count(config.node_id);
+        let mut all = vec![BudgetUsage::new(
+            ("partitions", replicas, config.partitions_per_node_max),
+            "add a node and rebalance, or raise chronik.partitions.per.node.max",
+        )];
+        if self.quorum.is_led_here() {
+            let remedy = "delete those that are no longer needed";
+            all.extend(
+                image
+                    .limit_usage()
+                    .map(|usage| BudgetUsage::new(usage, remedy)),
+            );
+        }
+        all
+    }
+
+    /// From the last check of the volume: the logs' sizes need locks that a hanging write holds.
+    fn disk_budget(&self) -> Option<BudgetUsage> {
+        let space = self.disk_space.latest()?;
+        Some(BudgetUsage {
+            name: "disk_space",
+            used: space.total.saturating_sub(self.disk_space.usable(space)),
+            limit: space.total,
+            is_critical: false,
+            remedy: "lower the retention, delete records, or grow the volume",
+        })
+    }
+}
+
+/// For `/metrics`.
+pub(crate) fn add_metrics(scrape: &mut Scrape, budgets: &[BudgetUsage]) {
+    let help = "The used part of a budget, in bytes or entries.";
+    let used = scrape.family(MetricType::Gauge, "budget_used", help);
+    for budget in budgets {
+        used.add(&[("budget", budget.name)], budget.used);
+    }
+    let help = "The size of a budget, in bytes or entries.";
+    let limit = scrape.family(MetricType::Gauge, "budget_limit", help);
+    for budget in budgets {
+        limit.add(&[("budget", budget.name)], budget.limit);
+    }
+}
