@@ -191,7 +191,12 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     }
     match &node.registered {
         Some(registered) if registered.fenced => problems.push("is fenced".to_owned()),
-        Some(_) => {}
+        // After a restart the metadata still describes the node's previous process.
+        Some(_) => problems.extend(
+            node.not_ready
+                .iter()
+                .map(|why| format!("is not ready ({why})")),
+        ),
         // Where nobody tells of an image it is Kafka, whose controllers may be no brokers.
         None if overview.is_chronik() => problems.push("has not registered".to_owned()),
         None => {}

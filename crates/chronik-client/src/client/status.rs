@@ -84,6 +84,8 @@ pub struct NodeImage {
     pub intended_voters: Vec<NodeId>,
     /// Its budgets; empty for a node that does not report them.
     pub budgets: Vec<NodeBudget>,
+    /// The stage of its start or stop that `/readyz` names; `None` once it is ready.
+    pub pending_stage: Option<String>,
 }
 
 /// Something that a node has a limited amount of.
@@ -237,6 +239,8 @@ impl Client {
                     .collect(),
                 intended_voters: nodes(image.intended_voters),
                 budgets: image.budgets.iter().map(budget).collect(),
+                pending_stage: Some(image.pending_stage.to_string())
+                    .filter(|stage| !stage.is_empty()),
             }))
         })
     }

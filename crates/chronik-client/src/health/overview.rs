@@ -43,6 +43,8 @@ pub struct Node {
     pub replica: Option<QuorumReplica>,
     /// What it says of itself, or why it says nothing.
     pub image: Option<Result<NodeImage, String>>,
+    /// Why it is not ready, if it was reached and did not confirm that it is.
+    pub not_ready: Option<String>,
     /// The id of another cluster, if that is where it is.
     pub elsewhere: Option<String>,
     pub disk: Option<NodeDisk>,
@@ -238,10 +240,15 @@ async fn ask(
         ..Node::default()
     };
     let told = async {
+        client.connection(&addr).await?;
+        // Stays if the time runs out, as it can while a node opens many partitions.
+        node.not_ready = Some("it accepts connections but does not respond".to_owned());
         node.elsewhere = other_cluster(client, &addr).await?;
         if node.elsewhere.is_none() {
             // A server that is no Chronik tells nothing of its image.
-            node.image = client.node_image(&addr).await?.map(Ok);
+            let image = client.node_image(&addr).await?;
+            node.not_ready = image.as_ref().and_then(|image| image.pending_stage.clone());
+            node.image = image.map(Ok);
             node.disk = client.node_disk(&addr).await?;
             node.offline = client.offline_replicas(&addr, doubtful).await?;
         }
@@ -250,7 +257,11 @@ async fn ask(
     let told = tokio::time::timeout(ANSWER_MAX, told).await;
     let failed = match told {
         Ok(Ok(())) => return node,
-        Ok(Err(error)) => words(&error),
+        Ok(Err(error)) => {
+            // An error, such as a missing permission, says nothing about readiness.
+            node.not_ready.take_if(|_| node.image.is_none());
+            words(&error)
+        }
         Err(_) => format!("no response within {} s", ANSWER_MAX.as_secs()),
     };
     node.image = Some(Err(failed));

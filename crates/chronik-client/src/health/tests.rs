@@ -48,6 +48,7 @@ fn healthy() -> Overview {
             stalls: Vec::new(),
             intended_voters: Vec::new(),
             budgets: Vec::new(),
+            pending_stage: None,
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,
@@ -58,6 +59,7 @@ fn healthy() -> Overview {
             total: 100,
             usable: 1,
         }),
+        not_ready: None,
         elsewhere: None,
         offline: BTreeMap::new(),
     };
@@ -420,6 +422,16 @@ fn without_a_leader_of_the_metadata_log_nothing_else_is_claimed() {
         expect![[r#"
             problem: no active controller: the metadata quorum has no reachable leader (no leader)
             note: nodes and partitions are shown as of the last contact with a controller, 40 ms ago
+        "#]],
+    );
+}
+
+#[test]
+fn a_node_that_the_metadata_lists_as_active_is_a_problem_until_it_is_ready() {
+    check(
+        |overview| overview.nodes.get_mut(&id(2)).unwrap().not_ready = Some("starting".to_owned()),
+        expect![[r#"
+            problem: node 2 is not ready (starting)
         "#]],
     );
 }

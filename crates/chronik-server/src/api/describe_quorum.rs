@@ -23,6 +23,7 @@ use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::broker::budget_usage::BudgetUsage;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
+use crate::telemetry::health::Stage;
 use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.
@@ -205,6 +206,10 @@ fn image_of(node: &Broker) -> NodeImage {
         time_ms: node.env.clock.wall().as_millis(),
         stalls: stalls.collect(),
         intended_voters: intended_voters(node),
+        pending_stage: match node.health.stage() {
+            Stage::Ready => "".into(),
+            stage => stage.to_string().into(),
+        },
         ..NodeImage::default()
     }
 }

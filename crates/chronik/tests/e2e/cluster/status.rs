@@ -287,3 +287,26 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
     let may = &["peer_refused", "broker_fenced"];
     cluster.assert_told(told, may).await;
 }
+
+/// Without a quorum the node stays in the stage that many partitions only make long.
+#[test]
+fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
+    let mut cluster = Cluster::start();
+    let all = cluster.kafka.join(",");
+    assert!(status(&all, &["--wait-healthy", "60s"]).status.success());
+    // A restarted node may not know that the last entries were committed.
+    for name in ["a", "b", "c"] {
+        cluster.node(1).run(&format!("topic create {name}"), "");
+    }
+    // Both stop first, so that neither is fenced.
+    let nodes = [2, 3].map(|id| cluster.take(id));
+    for node in &nodes {
+        node.pause().unwrap();
+    }
+    nodes.into_iter().for_each(Node::kill);
+    cluster.kill(1);
+    cluster.launch(1);
+    cluster.node(1).wait_for_line("listening for Kafka clients");
+    let problems = json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
+    assert!(problems.contains("node 1 is not ready ("), "{problems}");
+}
