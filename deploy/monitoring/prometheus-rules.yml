@@ -85,6 +85,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no contact with the controller."
           description: "Check the network between the nodes."
+      - alert: ChronikClockSkewed
+        expr: chronik_time_deletion_suspended > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has suspended retention by time and compaction."
+          description: "Its clock is far from the voters' median, or it cannot reach them. Synchronize the clocks."
       - alert: ChronikCorruptLog
         expr: chronik_corrupt_ranges > 0
         for: 15m

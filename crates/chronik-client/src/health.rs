@@ -5,7 +5,8 @@
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
 //! sync than it has, a hanging transaction. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
-//! upgrade. Nor does a warning: too few voters.
+//! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
+//! nothing by time.
 
 mod budgets;
 mod levels;
@@ -151,6 +152,7 @@ impl Health {
         }
         health.problems.extend(transactions::hanging(overview));
         health.warnings.extend(single_point_of_failure(overview));
+        health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);
         let levels = overview.operations.as_ref().map(Levels::of);
         health
@@ -445,6 +447,19 @@ fn clocks(overview: &Overview) -> Vec<String> {
         })
     };
     nodes.filter_map(remark).collect()
+}
+
+/// The nodes that delete nothing by time, because their clocks are far from the voters' median.
+fn suspended_deletions(overview: &Overview) -> Vec<String> {
+    let warning = |id: &NodeId| {
+        let ahead = overview.image_of(*id)?.excessive_skew_ms?;
+        let direction = if ahead > 0 { "ahead of" } else { "behind" };
+        let off = span(Duration::from_millis(ahead.unsigned_abs()));
+        Some(format!(
+            "node {id} has suspended deletion by time and compaction, because its clock is {off} {direction} the voters' median: synchronize the clocks"
+        ))
+    };
+    overview.nodes.keys().filter_map(warning).collect()
 }
 
 fn unreachable_from_here(overview: &Overview) -> Vec<String> {

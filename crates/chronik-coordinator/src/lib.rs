@@ -63,4 +63,6 @@ pub struct Now {
     pub instant: Instant,
     /// The wall clock.
     pub wall: Timestamp,
+    /// Whether the wall clock may be far off, so that nothing may be deleted for its age.
+    pub is_expiry_suspended: bool,
 }

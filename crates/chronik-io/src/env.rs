@@ -59,7 +59,30 @@ pub struct Clock {
     start: tokio::time::Instant,
     /// Wall-clock milliseconds at `start`; `None` asks the system each time.
     wall_at_start: Option<Arc<AtomicI64>>,
+    reference: Arc<Mutex<WallReference>>,
 }
+
+/// What a wall clock is checked against. Bounds are [offsets](Clock::offset_ms) from the monotonic clock,
+/// so a step of the wall clock shows at once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum WallReference {
+    /// Nothing: the clock is taken to be right.
+    #[default]
+    None,
+    /// Other clocks, which have not been read yet.
+    Unknown,
+    /// Other clocks, by which this one should be at least `min_ms` and at most `max_ms`. If they
+    /// contradict each other, `min_ms` is the larger.
+    Bounds {
+        /// The lower bound.
+        min_ms: i64,
+        /// The upper bound.
+        max_ms: i64,
+    },
+}
+
+/// A wall clock that is further from its reference than this deletes nothing by time.
+const SKEW_MS_MAX: i64 = 5 * 60 * 1000;
 
 impl Clock {
     /// The machine's own clocks.
@@ -68,6 +91,7 @@ impl Clock {
         Self {
             start: tokio::time::Instant::now(),
             wall_at_start: None,
+            reference: Arc::default(),
         }
     }
 
@@ -77,6 +101,7 @@ impl Clock {
         Self {
             start: tokio::time::Instant::now(),
             wall_at_start: Some(Arc::new(AtomicI64::new(wall_at_start.as_millis()))),
+            reference: Arc::default(),
         }
     }
 
@@ -105,6 +130,56 @@ impl Clock {
                 .duration_since(std::time::UNIX_EPOCH)
                 .map_or(0, millis),
         })
+    }
+
+    /// By how much a wall-clock time that was read just now exceeds the monotonic clock, in milliseconds.
+    #[must_use]
+    pub fn offset_ms(&self, wall: Timestamp) -> i64 {
+        let monotonic = i64::try_from(self.start.elapsed().as_millis()).unwrap_or(i64::MAX);
+        wall.as_millis().saturating_sub(monotonic)
+    }
+
+    /// Sets what the wall clock is checked against, for all clones.
+    pub fn set_reference(&self, reference: WallReference) {
+        *self.reference.lock() = reference;
+    }
+
+    /// The wall-clock time by which data may be deleted; `None` while the clock may be far off.
+    #[must_use]
+    pub fn trusted_wall(&self) -> Option<Timestamp> {
+        let wall = self.wall();
+        let skew = self.skew_of(wall)?;
+        (skew.saturating_abs() <= SKEW_MS_MAX).then_some(wall)
+    }
+
+    /// How far the wall clock is ahead of its reference, in milliseconds, if that is too far to trust it.
+    #[must_use]
+    pub fn excessive_skew_ms(&self) -> Option<i64> {
+        let skew = self.skew_of(self.wall());
+        skew.filter(|skew| skew.saturating_abs() > SKEW_MS_MAX)
+    }
+
+    /// The later of the wall clock and its reference. What is stamped with it does not look old once a
+    /// clock that is far behind has been corrected.
+    #[must_use]
+    pub fn latest_wall(&self) -> Timestamp {
+        let wall = self.wall();
+        let skew = self.skew_of(wall).unwrap_or(0);
+        Timestamp::from_millis(wall.as_millis().saturating_sub(skew.min(0)))
+    }
+
+    fn skew_of(&self, wall: Timestamp) -> Option<i64> {
+        let reference = *self.reference.lock();
+        match reference {
+            WallReference::None => Some(0),
+            WallReference::Unknown => None,
+            WallReference::Bounds { min_ms, max_ms } => {
+                let own = self.offset_ms(wall);
+                let ahead = own.saturating_sub(max_ms).max(0);
+                let behind = min_ms.saturating_sub(own).max(0);
+                Some(if ahead >= behind { ahead } else { -behind })
+            }
+        }
     }
 
     /// Waits until the monotonic clock reaches `deadline`.

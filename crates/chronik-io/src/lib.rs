@@ -17,7 +17,7 @@ pub mod task;
 pub mod text;
 mod waits;
 
-pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng};
+pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng, WallReference};
 pub use machine::{
     host_name, is_device_error, is_out_of_space, is_too_many_open_files, is_world_readable,
     memory_bytes, open_files_max, processors, too_many_open_files,

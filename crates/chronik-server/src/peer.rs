@@ -69,6 +69,8 @@ pub(crate) enum PeerApiKey {
     CheckPartitions,
     /// Transaction markers for partitions that the node leads.
     WriteMarkers,
+    /// The time of a voter's wall clock.
+    WallClock,
     /// A request that a node's console makes for its user.
     Console,
     /// Records, checks or ends a console session.
@@ -95,6 +97,7 @@ impl PeerApiKey {
             Self::RangeFetch => 10_130,
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
+            Self::WallClock => 10_177,
             Self::Console => 10_190,
             Self::Session => 10_191,
         }
@@ -115,6 +118,7 @@ impl PeerApiKey {
         Self::RangeFetch,
         Self::CheckPartitions,
         Self::WriteMarkers,
+        Self::WallClock,
         Self::Console,
         Self::Session,
     ];

@@ -86,6 +86,9 @@ pub struct NodeImage {
     pub budgets: Vec<NodeBudget>,
     /// The stage of its start or stop that `/readyz` names; `None` once it is ready.
     pub pending_stage: Option<String>,
+    /// How far its clock is ahead of the voters' median, in milliseconds, if it has suspended deletion by
+    /// time for that reason.
+    pub excessive_skew_ms: Option<i64>,
 }
 
 /// Something that a node has a limited amount of.
@@ -241,6 +244,7 @@ impl Client {
                 budgets: image.budgets.iter().map(budget).collect(),
                 pending_stage: Some(image.pending_stage.to_string())
                     .filter(|stage| !stage.is_empty()),
+                excessive_skew_ms: Some(image.clock_skew_ms).filter(|skew| *skew != 0),
             }))
         })
     }

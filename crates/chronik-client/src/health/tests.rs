@@ -49,6 +49,7 @@ fn healthy() -> Overview {
             intended_voters: Vec::new(),
             budgets: Vec::new(),
             pending_stage: None,
+            excessive_skew_ms: None,
             end: Offset::new(20),
             high_watermark: Offset::new(20),
             contact_ago: moment,

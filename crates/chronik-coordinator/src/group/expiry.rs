@@ -50,9 +50,12 @@ impl Group {
             }
             Some(_) => self.expiry_at = None,
         }
+        let interval = sh.settings.offsets_retention_check_interval;
+        if now.is_expiry_suspended {
+            return self.look_at_retention(sh, now, interval);
+        }
         let expired = self.expired(sh, now);
         let all = expired.len() == self.offsets.len() && !sh.pending_offsets.has_group(&self.id);
-        let interval = sh.settings.offsets_retention_check_interval;
         let mut some = 0;
         for (topic, partition) in expired.iter().take(TOMBSTONES_MAX) {
             let key = offsets::key(&self.id, topic, *partition);

@@ -28,6 +28,7 @@ pub(crate) struct Bench {
     now_ms: u64,
     /// How far the wall clock has jumped ahead.
     pub(crate) wall_jump: Duration,
+    pub(crate) is_expiry_suspended: bool,
     pub(crate) log: Vec<Record>,
     /// The entries of `log` that are transactional or markers, by index. A marker has an empty record.
     kinds: BTreeMap<usize, BatchKind>,
@@ -125,6 +126,7 @@ impl Bench {
             settings,
             now_ms: 1_000,
             wall_jump: Duration::ZERO,
+            is_expiry_suspended: false,
             log: Vec::new(),
             kinds: BTreeMap::new(),
             largest_batch: 0,
@@ -141,6 +143,7 @@ impl Bench {
         Now {
             instant: Instant::from_nanos(self.now_ms * 1_000_000),
             wall: Timestamp::from_millis(WALL_START + i64::try_from(wall_ms).unwrap()),
+            is_expiry_suspended: self.is_expiry_suspended,
         }
     }
 

@@ -235,3 +235,15 @@ fn a_group_without_members_outlives_its_last_offset_until_the_next_check() {
         assert_eq!(bench.state(), "Dead");
     }
 }
+
+#[test]
+fn offsets_do_not_expire_until_the_wall_clock_is_trusted_again() {
+    let mut bench = Bench::new();
+    bench.commit(commit("orders", 0, 1));
+    bench.wall_jump = WEEK;
+    for (is_suspended, offset) in [(true, 1), (false, -1)] {
+        bench.is_expiry_suspended = is_suspended;
+        bench.pass(CHECK);
+        assert_eq!(bench.fetch("orders", 0), offset);
+    }
+}

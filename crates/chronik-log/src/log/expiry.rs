@@ -58,10 +58,10 @@ impl PartitionLog {
         }
     }
 
-    /// Both in ms.
+    /// Both in ms. While the clock is not trusted the time is 0, at which nothing is old.
     fn now_and_expiration(&self) -> (i64, i64) {
         let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
-        let now = self.shared.env.clock.wall().as_millis();
-        (now, expiration.unwrap_or(i64::MAX))
+        let now = self.shared.env.clock.trusted_wall().unwrap_or_default();
+        (now.as_millis(), expiration.unwrap_or(i64::MAX))
     }
 }

@@ -210,6 +210,7 @@ fn image_of(node: &Broker) -> NodeImage {
             Stage::Ready => "".into(),
             stage => stage.to_string().into(),
         },
+        clock_skew_ms: node.env.clock.excessive_skew_ms().unwrap_or(0),
         ..NodeImage::default()
     }
 }

@@ -173,9 +173,11 @@ enum Event<S: ServedShard> {
 
 impl<S: ServedShard> Serving<S> {
     fn now(&self) -> Now {
+        let trusted = self.env.clock.trusted_wall();
         Now {
             instant: self.env.clock.now(),
-            wall: self.env.clock.wall(),
+            wall: trusted.unwrap_or_else(|| self.env.clock.latest_wall()),
+            is_expiry_suspended: trusted.is_none(),
         }
     }
 

@@ -26,6 +26,7 @@ use self::admission::Standing;
 use super::{forwarded, sessions};
 use crate::broker::{Broker, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::clock_check;
 use crate::metadata::controller_client;
 use crate::metadata::controller_runtime::ControllerQueue;
 use crate::metadata::formation::Formation;
@@ -411,6 +412,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             Box::pin(forwarded::respond(&services.broker, &request.body)).await
         }
         Some(PeerApiKey::Session) => Box::pin(sessions::respond(&services.broker, body)).await,
+        Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&services.broker.env.clock)),
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {

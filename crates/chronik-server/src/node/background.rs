@@ -7,7 +7,7 @@ use chronik_raft::RaftNode;
 
 use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
-use crate::metadata::{lost_voters, membership};
+use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
     alter_partition, cleanup, credentials, liveness_probe, moves, partition_maintenance, repair,
@@ -51,6 +51,8 @@ pub(super) fn spawn_cluster_tasks(
     let (path, peers) = (broker.data_dir.path.clone(), Arc::clone(&broker.peers));
     let watch = lost_voters::watch(env.clone(), path, raft.clone(), peers);
     tasks.spawn("lost voters", watch);
+    let check = clock_check::run(env.clock.clone(), raft.clone(), Arc::clone(&broker.peers));
+    tasks.spawn("clock check", check);
 }
 
 /// The tasks that need only the broker.

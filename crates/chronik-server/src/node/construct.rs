@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
-use chronik_io::Env;
 use chronik_io::net::TcpListener;
 use chronik_io::task::{self, Owners};
+use chronik_io::{Env, WallReference};
 use chronik_log::LogManager;
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
 use chronik_settings::{
@@ -186,6 +186,9 @@ impl Storage {
         let data_dir = Arc::new(storage::open(env, config, is_alone(config)).await?);
         lost_voters::check_mark(env, &data_dir.path).await;
 
+        if !is_alone(config) {
+            env.clock.set_reference(WallReference::Unknown);
+        }
         setup.health.enter(Stage::Recovering);
         let progress = Arc::clone(&pages.recovery);
         let (logs, report) = storage::recover(env, config, &data_dir, progress).await?;

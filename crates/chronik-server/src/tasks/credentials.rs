@@ -100,8 +100,7 @@ async fn remove_expired_tokens(node: &Broker) {
     };
     loop {
         tokio::time::sleep(config.expiry_check).await;
-        loop {
-            let now = node.env.clock.wall();
+        while let Some(now) = node.env.clock.trusted_wall() {
             if !(node.image().credentials().tokens()).any(|token| token.is_expired(now)) {
                 break;
             }

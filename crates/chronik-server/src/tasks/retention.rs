@@ -60,7 +60,9 @@ pub(crate) async fn run(node: &Broker) {
 
 /// Whether more is to go after a checkpoint.
 async fn apply(node: &Broker, partition: &Partition) -> bool {
-    match partition.apply_retention(node.env.clock.wall()).await {
+    // Without a trusted clock no record is too old; retention by size still applies.
+    let now = node.env.clock.trusted_wall().unwrap_or_default();
+    match partition.apply_retention(now).await {
         Ok(retained) => {
             if retained.freed > 0 {
                 tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, "deleted old segments");

@@ -31,7 +31,8 @@ impl TransactionShard {
 
     pub(super) fn evict(&self, now: Now, plan: &EvictionPlan, ticket: Ticket) -> FollowUp {
         let chosen = self.entries.iter().filter(|(id, metadata)| {
-            plan.includes(metadata.owner, metadata.updated)
+            !now.is_expiry_suspended
+                && plan.includes(metadata.owner, metadata.updated)
                 && self.may_evict(now.wall, id, metadata)
         });
         let (mut changes, mut bytes) = (Vec::new(), 0);

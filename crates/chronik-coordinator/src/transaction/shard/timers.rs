@@ -70,7 +70,8 @@ impl TransactionShard {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         for (index, (id, metadata)) in entries.enumerate() {
             let idle = elapsed(metadata.updated, now.wall);
-            if !metadata.state.is_open() && idle >= self.settings.id_expiration {
+            let is_expired = idle >= self.settings.id_expiration && !now.is_expiry_suspended;
+            if is_expired && !metadata.state.is_open() {
                 changes.push((id.clone(), None));
                 bytes += id.len();
             }

@@ -26,7 +26,9 @@ impl TransactionCoordinator {
         let Some(mut next) = next.filter(|next| **next <= clock.now()) else {
             return;
         };
-        let now = clock.wall();
+        let Some(now) = clock.trusted_wall() else {
+            return;
+        };
         let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
         for shard in self.runtime.shards() {
             let look = move |shard: &TransactionShard| shard.holdings(now);

@@ -125,6 +125,9 @@ fn add_resources(scrape: &mut Scrape, node: &Broker) {
     let available = node.disk_space.latest().map_or(0, |space| space.available);
     let help = "Free bytes on the data directory's filesystem.";
     scrape.gauge("disk_available_bytes", help, available);
+    let help = "1 while this node deletes nothing by time, because its clock is not known to agree with the voters'.";
+    let is_suspended = node.env.clock.trusted_wall().is_none();
+    scrape.gauge("time_deletion_suspended", help, u64::from(is_suspended));
     let help = "Memory budget for requests.";
     scrape.gauge("memory_budget_bytes", help, node.budgets.requests.total());
     let help = "Memory reserved for requests.";

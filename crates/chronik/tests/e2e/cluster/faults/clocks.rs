@@ -1,10 +1,13 @@
 //! Wall clocks that differ between the nodes.
 
-use super::super::Cluster;
+use chronik_protocol::Codec;
+
 use super::super::load::Load;
 use super::super::status::{json, status};
+use super::super::{Cluster, Told, in_time, pause, topic};
 use super::{SMALL, replaced};
 use crate::faketime::Faketime;
+use crate::wire::{batch, produce_request, read_partition};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
@@ -35,4 +38,50 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[("broker_gone", &[heir]), ("broker_fenced", &[heir])];
     cluster.assert_told(told, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
+    let Some(faketime) = Faketime::find("a clock that is a month ahead") else {
+        return;
+    };
+    let mut cluster = Cluster::with(&format!("{SMALL}log.retention.check.interval.ms = 50\n"));
+    // The first node usually is the controller.
+    faketime.shift(cluster.nodes.launcher_mut(1), 30 * 86_400);
+    cluster.start_all();
+    let client = cluster.client(1).await;
+    let (by_time, mut by_size) = (topic("by-time", 3), topic("by-size", 3));
+    by_size.configs = vec![("retention.bytes".to_owned(), "0".to_owned())];
+    let (connection, mut partitions) = (cluster.connect(1).await, Vec::new());
+    for topic in [by_time, by_size] {
+        client.create_topic(&topic).await.unwrap();
+        let (name, whole) = (topic.name.as_str(), |told: &Told| told.in_sync(3));
+        let told = cluster.until_all_tell(&[1, 2, 3], &[name], whole).await;
+        let ((_, led), _) = told.partitions.iter().find(|(_, p)| p.leader == 1).unwrap();
+        let request = produce_request(name, *led, batch(Codec::None, b"value"));
+        let response = connection.call(&request, 9).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        partitions.push(*led);
+    }
+    // The younger record is deleted by size no sooner than the older one would be by time.
+    cluster
+        .until_told(1, "event=\"retention\" topic=by-size")
+        .await;
+    let kept = read_partition(&connection, "by-time", partitions[0]).await;
+    assert_eq!(kept, [(0, b"value".to_vec())]);
+
+    let only_the_first_is_suspended = async {
+        loop {
+            let told = json(&status(&cluster.address(2), &["--json"]));
+            if let [warning] = &told["warnings"].as_array().unwrap()[..] {
+                break warning.to_string();
+            }
+            pause().await;
+        }
+    };
+    let warning = in_time("one warning", only_the_first_is_suspended).await;
+    assert!(
+        warning.contains("node 1 has suspended deletion by time"),
+        "{warning}"
+    );
 }

@@ -1,0 +1,197 @@
+//! Compares this node's wall clock with those of the voters, so that a wrong clock deletes nothing.
+//!
+//! ```text
+//! request:  empty
+//! response: version u8, time i64 (milliseconds since 1970)
+//! ```
+//! The clock is trusted while it is close to the median of the voters, whatever the silent ones would say.
+//! The last reading of a voter counts while that voter is down. A voter of a release without this message
+//! refuses it and counts as agreeing, so the message needs no feature level.
+//! Absent: what is suspended, which is everything that reads [`Clock::trusted_wall`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::{Reader, Writer};
+use chronik_io::{Clock, WallReference};
+use chronik_raft::RaftNode;
+use chronik_types::{NodeId, Timestamp};
+
+use super::quorum::address_of;
+use super::recovery::is_unknown_request;
+use crate::peer::{Channel, PeerApiKey, Peers};
+
+const VERSION: u8 = 0;
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The interval while too few voters have responded to trust the clock.
+const RETRY: Duration = Duration::from_millis(250);
+/// Also the most by which a reading can be wrong.
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
+
+/// What is known of one voter's clock.
+#[derive(Clone, Copy, Debug)]
+enum Reading {
+    /// It is this node's own, or the voter cannot report it.
+    Agrees,
+    /// Its offset from this node's monotonic clock, in milliseconds.
+    Offset(i64),
+}
+
+/// The response to another node.
+pub(crate) fn respond(clock: &Clock) -> Bytes {
+    let mut w = Writer::default();
+    w.u8(VERSION);
+    w.i64(clock.wall().as_millis());
+    w.bytes.into()
+}
+
+fn decode(bytes: &[u8]) -> Option<Timestamp> {
+    let mut r = Reader::new(bytes);
+    r.u8().ok().filter(|version| *version == VERSION)?;
+    r.i64().ok().map(Timestamp::from_millis)
+}
+
+/// Keeps the clock's reference up to date, for ever.
+pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
+    let me = raft.member().node_id;
+    let (mut readings, mut was_skewed) = (BTreeMap::from([(me, Reading::Agrees)]), false);
+    loop {
+        let members = raft.metrics().members;
+        let voters = members.iter().filter(|member| member.voter);
+        let voters = voters.map(|voter| (voter.member.node_id, address_of(voter, &peers)));
+        let voters: BTreeMap<NodeId, String> = voters.collect();
+        let others = voters.iter().filter(|(node, _)| **node != me);
+        let calls = others.map(|(node, address)| {
+            let (channel, key) = (Channel::Control, PeerApiKey::WallClock);
+            (
+                *node,
+                peers.call(*node, address, channel, key, Bytes::new()),
+            )
+        });
+        let (calls, asked_at): (Vec<_>, _) = (calls.collect(), clock.now());
+        for (node, call) in calls {
+            let reading = tokio::select! {
+                biased;
+                response = call => match response {
+                    Ok(bytes) => decode(&bytes).map(|time| Reading::Offset(clock.offset_ms(time))),
+                    Err(error) => is_unknown_request(&error).then_some(Reading::Agrees),
+                },
+                () = clock.sleep_until(asked_at + RESPONSE_MAX) => None,
+            };
+            // A response that was read after a pause of this process is outdated.
+            let is_recent = clock.now().since(asked_at) <= RESPONSE_MAX * 2;
+            readings.extend(reading.filter(|_| is_recent).map(|reading| (node, reading)));
+        }
+        let known: Vec<_> = voters
+            .keys()
+            .filter_map(|node| readings.get(node))
+            .copied()
+            .collect();
+        // The voters are unknown until the cluster has formed.
+        if !voters.is_empty() {
+            clock.set_reference(reference(voters.len(), &known));
+        }
+        was_skewed = log_change(&clock, was_skewed);
+        let is_settled = clock.trusted_wall().is_some() || known.len() == voters.len();
+        let pause = if is_settled && !voters.is_empty() {
+            INTERVAL
+        } else {
+            RETRY
+        };
+        clock.sleep_until(clock.now() + pause).await;
+    }
+}
+
+/// The bounds within which a majority of `voters` is no earlier, and a majority no later.
+fn reference(voters: usize, readings: &[Reading]) -> WallReference {
+    let offsets = readings.iter().filter_map(|reading| match reading {
+        Reading::Offset(offset) => Some(*offset),
+        Reading::Agrees => None,
+    });
+    let mut offsets: Vec<_> = offsets.collect();
+    offsets.sort_unstable();
+    let agreeing = readings.len() - offsets.len();
+    match (voters / 2 + 1).saturating_sub(agreeing) {
+        0 => WallReference::None,
+        needed if needed > offsets.len() => WallReference::Unknown,
+        needed => WallReference::Bounds {
+            min_ms: offsets[needed - 1],
+            max_ms: offsets[offsets.len() - needed],
+        },
+    }
+}
+
+/// Logs when the suspension begins or ends; returns whether the clock is skewed now.
+fn log_change(clock: &Clock, was_skewed: bool) -> bool {
+    let skew = clock.excessive_skew_ms();
+    match (skew, was_skewed) {
+        (Some(ahead_ms), false) => tracing::warn!(
+            event = "clock_skewed",
+            ahead_ms,
+            "this node's clock is far from the voters' median; suspending deletion by time and compaction until the clocks agree"
+        ),
+        (None, true) => tracing::info!(
+            event = "clock_agrees",
+            "this node's clock agrees with the voters' median again"
+        ),
+        (Some(_), true) | (None, false) => {}
+    }
+    skew.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    /// A clock whose peers are ahead of it by so many hours; `None` stands for its own vote.
+    fn clock(voters: usize, hours: &[Option<i64>]) -> Clock {
+        let clock = Clock::simulated(Timestamp::from_millis(0));
+        let reading =
+            |hours: &Option<i64>| hours.map_or(Reading::Agrees, |h| Reading::Offset(h * HOUR_MS));
+        let readings: Vec<_> = hours.iter().map(reading).collect();
+        clock.set_reference(reference(voters, &readings));
+        clock
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_is_trusted_only_if_the_median_is_close_whatever_silent_voters_would_say() {
+        let cases: [(usize, &[Option<i64>], bool); 10] = [
+            (1, &[None], true),
+            (3, &[None], false),
+            (3, &[None, Some(0)], true),
+            (3, &[None, Some(9)], false),
+            (3, &[None, Some(0), Some(9)], true),
+            (3, &[None, Some(-9), Some(9)], true),
+            (3, &[None, Some(-9), Some(-9)], false),
+            (3, &[Some(0), Some(9)], false),
+            (3, &[Some(0), Some(0), Some(9)], true),
+            (5, &[None, Some(0), Some(9), Some(9), Some(9)], false),
+        ];
+        for (voters, hours, expected) in cases {
+            let is_trusted = clock(voters, hours).trusted_wall().is_some();
+            assert_eq!(is_trusted, expected, "{hours:?} of {voters}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_of_the_wall_clock_shows_before_the_next_reading() {
+        let clock = clock(3, &[None, Some(0), Some(0)]);
+        for (step, skew) in [(1, Some(HOUR_MS)), (-2, Some(-HOUR_MS)), (1, None)] {
+            clock.step_wall(step * HOUR_MS);
+            assert_eq!(clock.excessive_skew_ms(), skew);
+            assert_eq!(clock.trusted_wall().is_some(), skew.is_none());
+            assert_eq!(clock.latest_wall().as_millis(), skew.unwrap_or(0).max(0));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stored_response_of_version_0_is_read() {
+        let (stored, time) = (b"\0\0\0\0\0\0\0\x03\xe8", Timestamp::from_millis(1000));
+        assert_eq!(decode(stored), Some(time));
+        assert_eq!(respond(&Clock::simulated(time)), stored[..]);
+    }
+}
