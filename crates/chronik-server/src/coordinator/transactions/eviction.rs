@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use chronik_coordinator::transaction::{Holdings, Reply, Request, TransactionShard};
+use chronik_types::Timestamp;
 
 use super::TransactionCoordinator;
 
@@ -13,7 +14,9 @@ const START_PERCENT: usize = 85;
 /// One round reads every id, so it frees this percentage at once.
 const ROUND_PERCENT: usize = 5;
 /// The pause after a round that found too few idle ids.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(10);
+/// The request that runs a round waits no longer for a blocked shard.
+const ROUND_MAX: Duration = Duration::from_secs(2);
 
 impl TransactionCoordinator {
     /// Runs one round if the budget is nearly used up and no other request runs one.
@@ -29,6 +32,24 @@ impl TransactionCoordinator {
         let Some(now) = clock.trusted_wall() else {
             return;
         };
+        let before = self.metrics.evicted.get();
+        let round = tokio::time::timeout(ROUND_MAX, self.evict(now, percent * ROUND_PERCENT));
+        let has_found_enough = round.await == Ok(true);
+        let evicted = self.metrics.evicted.get() - before;
+        if !has_found_enough || evicted == 0 {
+            *next = clock.now() + PAUSE;
+        }
+        if evicted > 0 {
+            tracing::info!(
+                event = "transactional_ids_evicted",
+                evicted,
+                "removed idle transactional ids before their expiration, because their memory is nearly used up"
+            );
+        }
+    }
+
+    /// Evicts ids of `wanted` bytes; returns whether so many were idle.
+    async fn evict(&self, now: Timestamp, wanted: usize) -> bool {
         let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
         for shard in self.runtime.shards() {
             let look = move |shard: &TransactionShard| shard.holdings(now);
@@ -38,28 +59,17 @@ impl TransactionCoordinator {
                 shards.push(shard);
             }
         }
-        let wanted = percent * ROUND_PERCENT;
-        let (plan, mut evicted) = (holdings.plan(wanted), 0);
+        let plan = holdings.plan(wanted);
         if plan.bytes() == 0 {
-            shards.clear();
+            return false;
         }
         for shard in shards {
             while let Ok(Reply::Evicted(count @ 1..)) =
                 self.ask(shard, Request::Evict(plan.clone())).await
             {
-                evicted += count as u64;
+                self.metrics.evicted.inc_by(count as u64);
             }
         }
-        if plan.bytes() < wanted || evicted == 0 {
-            *next = clock.now() + PAUSE;
-        }
-        if evicted > 0 {
-            self.metrics.evicted.inc_by(evicted);
-            tracing::info!(
-                event = "transactional_ids_evicted",
-                evicted,
-                "removed idle transactional ids before their expiration, because their memory is nearly used up"
-            );
-        }
+        plan.bytes() >= wanted
     }
 }
