@@ -15,7 +15,11 @@ pub enum ChronikVersion {
     Transactions = 4,
     /// The peer message with which nodes check each other's TLS certificates.
     TlsReports = 5,
-    /// The cleaner and removal offsets in replica and range fetches, console sessions, and what nodes exchange to recover from the loss of nodes.
+    /// What nodes exchange to clean up safely, and to recover from the loss of nodes.
+    ///
+    /// - The cleaner and removal offsets in replica and range fetches.
+    /// - The peer message that reads a voter's clock, and the owner in a value of `__transaction_state`.
+    /// - The peer messages of console sessions.
     Maintenance = 6,
 }
 

@@ -73,6 +73,8 @@ ALIKE = [
     (r"(TopicId: |Cluster ID: |ClusterId: +|\"directoryId\": \")[\w-]{22}", r"\1ID"),
     (r"\b1\d{12}\b", "MILLISECONDS"),
     (r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d[:.,]\d{3}", "TIME"),
+    # The size of the volume caps the value in force; the default among the synonyms is still compared.
+    (r"(?<![\w.])segment\.bytes=\d+(?= sensitive=false synonyms=\{DEFAULT_CONFIG)", "segment.bytes=BYTES"),
     (r"[ \t]+", " "),
     (r"127\.0\.0\.1 \d+", "HOST PORT"),
     (r"127\.0\.0\.1:\d+", "HOST:PORT"),

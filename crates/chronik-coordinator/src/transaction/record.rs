@@ -7,7 +7,8 @@
 //!
 //! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous
 //! epoch, so it is derived: one below the current epoch if the producer id is the same, and otherwise
-//! the last epoch of the previous id. The tagged field 10000, the hash of the owner, is Chronik's own.
+//! the last epoch of the previous id. The tagged field 10000, the hash of the owner, is Chronik's own
+//! and is written from level 6 of `chronik.version` on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_coordinator::transaction::{Operation, Owner, Producer, ProducerRequest};
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
+use chronik_types::{ChronikVersion, ErrorCode, ProducerEpoch, ProducerId};
 
 use super::Context;
 
@@ -42,11 +42,15 @@ pub(super) async fn update_producer(
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
     let node = &context.node;
+    let owner = match node.image().has_level(ChronikVersion::Maintenance) {
+        true => Owner::of(&context.principal),
+        false => Owner::default(),
+    };
     let mut request = ProducerRequest {
         transactional_id,
         operation,
         unused_id: None,
-        owner: Owner::of(&context.principal),
+        owner,
     };
     loop {
         let image = node.image();

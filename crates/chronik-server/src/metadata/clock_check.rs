@@ -5,8 +5,8 @@
 //! response: version u8, time i64 (milliseconds since 1970)
 //! ```
 //! The clock is trusted while it is close to the median of the voters, whatever the silent ones would say.
-//! The last reading of a voter counts while that voter is down. A voter of a release without this message
-//! refuses it and counts as agreeing, so the message needs no feature level.
+//! The last reading of a voter counts while that voter is down. The request goes only to voters that have
+//! registered with support for level 6 of `chronik.version`; older ones count as agreeing.
 //! Absent: what is suspended, which is everything that reads [`Clock::trusted_wall`].
 
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_controller::MetadataImage;
 use chronik_controller::codec::{Reader, Writer};
 use chronik_io::{Clock, WallReference};
 use chronik_raft::RaftNode;
-use chronik_types::{NodeId, Timestamp};
+use chronik_types::{ChronikVersion, CollectBTree, NodeId, Timestamp};
 
 use super::quorum::address_of;
-use super::recovery::is_unknown_request;
 use crate::peer::{Channel, PeerApiKey, Peers};
 
 const VERSION: u8 = 0;
@@ -61,9 +61,15 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         let members = raft.metrics().members;
         let voters = members.iter().filter(|member| member.voter);
         let voters = voters.map(|voter| (voter.member.node_id, address_of(voter, &peers)));
-        let voters: BTreeMap<NodeId, String> = voters.collect();
+        let voters: BTreeMap<NodeId, String> = voters.collect_btree();
+        let image = Arc::clone(&raft.image().borrow());
         let others = voters.iter().filter(|(node, _)| **node != me);
-        let calls = others.map(|(node, address)| {
+        let others = others.filter(|(node, _)| image.broker(**node).is_some());
+        let (current, older): (Vec<_>, Vec<_>) =
+            others.partition(|(node, _)| reports_its_time(&image, **node));
+        drop(image);
+        readings.extend(older.into_iter().map(|(node, _)| (*node, Reading::Agrees)));
+        let calls = current.into_iter().map(|(node, address)| {
             let (channel, key) = (Channel::Control, PeerApiKey::WallClock);
             (
                 *node,
@@ -74,10 +80,10 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         for (node, call) in calls {
             let reading = tokio::select! {
                 biased;
-                response = call => match response {
-                    Ok(bytes) => decode(&bytes).map(|time| Reading::Offset(clock.offset_ms(time))),
-                    Err(error) => is_unknown_request(&error).then_some(Reading::Agrees),
-                },
+                response = call => {
+                    let time = response.ok().and_then(|bytes| decode(&bytes));
+                    time.map(|time| Reading::Offset(clock.offset_ms(time)))
+                }
                 () = clock.sleep_until(asked_at + RESPONSE_MAX) => None,
             };
             // A response that was read after a pause of this process is outdated.
@@ -102,6 +108,11 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         };
         clock.sleep_until(clock.now() + pause).await;
     }
+}
+
+fn reports_its_time(image: &MetadataImage, node: NodeId) -> bool {
+    let mut features = image.broker(node).into_iter().flat_map(|b| &b.features);
+    features.any(|f| f.name == ChronikVersion::NAME && f.max >= ChronikVersion::Maintenance as i16)
 }
 
 /// The bounds within which a majority of `voters` is no earlier, and a majority no later.

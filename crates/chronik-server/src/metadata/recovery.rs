@@ -23,7 +23,6 @@ use chronik_types::{CollectBTree, Instant, LogIndex, NodeId};
 
 pub(crate) use self::survey::Refusal;
 use self::survey::Report;
-pub(super) use self::survey::is_unknown_request;
 use crate::metadata::quorum::address_of;
 use crate::peer::{Channel, PeerApiKey, Peers};
 

@@ -114,8 +114,8 @@ pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<()
     }
 }
 
-/// Whether the error is the response of a running node that does not know the request.
-pub(in crate::metadata) fn is_unknown_request(error: &TransportError) -> bool {
+/// Whether the error is the response of a running node that does not know the survey.
+pub(super) fn is_unknown_request(error: &TransportError) -> bool {
     // The wording of `chronik.version` 1.
     let texts = ["does not belong on this connection", "unexpected message"];
     matches!(error, TransportError::Unreachable(why) if texts.iter().any(|text| why.contains(text)))
