@@ -11,6 +11,7 @@ mod nodes;
 pub(crate) mod operate;
 mod partitions;
 mod recover;
+mod recreate_partitions;
 mod status;
 mod upgrade;
 
@@ -39,6 +40,7 @@ pub(crate) fn command() -> Command {
         .subcommand(upgrade::command())
         .subcommand(elect_leaders::command())
         .subcommand(recover::command())
+        .subcommand(recreate_partitions::command())
 }
 
 pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
@@ -48,6 +50,7 @@ pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
         "status" => run(status::run(args, &target)),
         "elect-leaders" => run(elect_leaders::run(args, &target)),
         "recover" => run(recover::run(args, &target)),
+        "recreate-partitions" => run(recreate_partitions::run(args, &target)),
         "rebalance" => run(moves::rebalance(args, &target)),
         "reassign" => run(moves::reassign(args, &target)),
         "moves" => run(moves::moves(args, &target)),

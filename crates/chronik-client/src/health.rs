@@ -158,6 +158,7 @@ impl Health {
         health
             .remarks
             .extend(levels.and_then(|levels| levels.pending()));
+        health.remarks.extend(next_step(overview));
         health.remarks.extend(stalled_drains(overview));
         health.remarks.extend(transactions::long_running(overview));
         health.remarks.extend(followers(overview));
@@ -378,6 +379,18 @@ fn emptied(overview: &Overview) -> Option<String> {
         let nodes = nodes.join(" and ");
         format!("{nodes} started with an empty data directory: {what_helps}")
     })
+}
+
+/// What to do about nodes that are down.
+fn next_step(overview: &Overview) -> Option<String> {
+    let advice = match overview.quorum {
+        Ok(_) => overview.operations.as_ref()?.advice.as_deref()?,
+        Err(_) if overview.is_chronik() && overview.nodes.values().any(Node::is_silent) => {
+            "start the voters that are down; if a majority of them is lost for good, run `chronik cluster recover` on a survivor"
+        }
+        Err(_) => return None,
+    };
+    Some(format!("next step: {advice}"))
 }
 
 /// Drains and removals that do not proceed.

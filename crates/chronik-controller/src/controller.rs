@@ -10,6 +10,7 @@ mod brokers;
 mod capacity;
 mod configs;
 pub(crate) mod credentials;
+mod drains;
 mod elections;
 mod features;
 mod limits;
@@ -20,6 +21,7 @@ mod quotas;
 mod raising;
 mod reassignments;
 pub(crate) mod recovery;
+mod recreation;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topics;

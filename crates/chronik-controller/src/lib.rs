@@ -8,6 +8,7 @@
 //! Absent on purpose: no runtime, no files, no clock, no entropy. Randomness is handed in.
 
 pub mod acl;
+mod advice;
 mod batch;
 pub mod broker_config;
 pub mod codec;
@@ -21,6 +22,7 @@ mod entry;
 pub mod group_config;
 mod image;
 mod intent;
+mod log_ends;
 mod operation;
 mod placement;
 mod planner;
@@ -50,6 +52,7 @@ pub use durability::effective_min_isr;
 pub use entry::{EntryTooLarge, MetadataEntry};
 pub use image::{ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
+pub use log_ends::{LogEnd, LogEnds};
 pub use operation::{
     Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
 };

@@ -4,7 +4,7 @@ mod wire;
 
 use std::collections::BTreeMap;
 
-use chronik_types::{NodeId, PartitionId, TopicId};
+use chronik_types::{ChronikVersion, NodeId, PartitionId, TopicId};
 
 use crate::response::ApiError;
 
@@ -36,6 +36,15 @@ pub enum Operation {
     Undrain(NodeId),
     /// Drains a node, takes its vote away and unregisters it.
     RemoveNode(NodeId),
+    /// As [`Self::RemoveNode`], but a replica that no other node can take is dropped.
+    RemoveNodeAndShrink(NodeId),
+    /// Gives partitions whose replicas are all on lost nodes new, empty replicas.
+    RecreatePartitions {
+        /// The nodes whose data is lost.
+        lost: Vec<NodeId>,
+        /// The topics; all if there is none.
+        topics: Vec<String>,
+    },
     /// Plans moves for replicas that are still left on draining nodes.
     ContinueDrains,
     /// Gives every partition of these topics this number of replicas.
@@ -63,7 +72,8 @@ impl Operation {
             Self::Maintenance(_, false) => "maintenance-off",
             Self::Drain(_) | Self::ContinueDrains => "drain",
             Self::Undrain(_) => "undrain",
-            Self::RemoveNode(_) => "remove-node",
+            Self::RemoveNode(_) | Self::RemoveNodeAndShrink(_) => "remove-node",
+            Self::RecreatePartitions { .. } => "recreate-partitions",
             Self::SetReplicationFactor(_) => "replication-factor",
             Self::Reassign(_) => "reassign",
             Self::Rebalance { .. } => "rebalance",
@@ -81,12 +91,25 @@ impl Operation {
             | Self::Maintenance(node, _)
             | Self::Drain(node)
             | Self::Undrain(node)
-            | Self::RemoveNode(node) => Some(*node),
+            | Self::RemoveNode(node)
+            | Self::RemoveNodeAndShrink(node) => Some(*node),
             Self::ContinueDrains
+            | Self::RecreatePartitions { .. }
             | Self::SetReplicationFactor(_)
             | Self::Reassign(_)
             | Self::Rebalance { .. }
             | Self::CancelMoves(_) => None,
+        }
+    }
+
+    /// The level that the controller must support to read it. Its records need level 2 at most.
+    #[must_use]
+    pub const fn level(&self) -> ChronikVersion {
+        match self {
+            Self::RemoveNodeAndShrink(_) | Self::RecreatePartitions { .. } => {
+                ChronikVersion::Maintenance
+            }
+            _ => ChronikVersion::Operations,
         }
     }
 
@@ -96,6 +119,8 @@ impl Operation {
         match self {
             Self::Drain(_)
             | Self::RemoveNode(_)
+            | Self::RemoveNodeAndShrink(_)
+            | Self::RecreatePartitions { .. }
             | Self::ContinueDrains
             | Self::SetReplicationFactor(_)
             | Self::Reassign(_)

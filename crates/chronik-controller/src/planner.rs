@@ -6,6 +6,7 @@
 //! not counted for other moves, because moves run in any order.
 
 mod rebalance;
+mod recreation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,6 +20,14 @@ use crate::record::{MetadataRecord, PartitionRegistration};
 
 /// A partition's position in [`Planner::partitions`].
 type Index = usize;
+
+/// The topics whose partitions lose a replica if no node can take it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shrink {
+    NoTopic,
+    InternalTopics,
+    AllTopics,
+}
 
 pub(crate) struct Planner<'a> {
     image: &'a MetadataImage,
@@ -200,16 +209,19 @@ impl<'a> Planner<'a> {
             .count()
     }
 
+    /// The node for a new replica, which needs a leader to replicate from.
+    fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
+        self.partitions[index].state.leader.ok_or(OFFLINE)?;
+        self.best_target(index, replacing)
+    }
+
     /// The best node for a new replica: in the rack with the fewest replicas of the partition, then
     /// one that still has it, then with the fewest replicas of the topic, then with the fewest of all.
-    fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
+    fn best_target(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
         let partition = &self.partitions[index];
-        if partition.state.leader.is_none() {
-            return Err(OFFLINE.to_owned());
-        }
         let free = || self.targets().filter(|n| !partition.replicas.contains(n));
         let best = free()
-            .filter(|node| self.lack_of_room(index, *node).is_none())
+            .filter(|n| partition.state.isr.contains(n) || self.lack_of_room(index, *n).is_none())
             .min_by_key(|id| {
                 let node = &self.nodes[id];
                 let in_rack = self.in_rack_of(index, *id, replacing);
@@ -230,9 +242,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Moves every replica off these nodes. With `may_shrink`, an internal topic loses the replica
-    /// if no node can take it.
-    pub(crate) fn evacuate(&mut self, leaving: &[NodeId], may_shrink: bool) {
+    /// Moves every replica off these nodes.
+    pub(crate) fn evacuate(&mut self, leaving: &[NodeId], shrink: Shrink) {
         for id in leaving {
             if let Some(node) = self.nodes.get_mut(id) {
                 node.is_target = false;
@@ -245,9 +256,13 @@ impl<'a> Planner<'a> {
             held.sort_unstable_by_key(|(bytes, index)| (std::cmp::Reverse(*bytes), *index));
             for (_, index) in held {
                 let partition = &self.partitions[index];
-                let is_internal = self.topics[partition.topic].0.name.is_internal();
+                let may_shrink = match shrink {
+                    Shrink::NoTopic => false,
+                    Shrink::InternalTopics => self.topics[partition.topic].0.name.is_internal(),
+                    Shrink::AllTopics => true,
+                };
                 let has_another = partition.replicas.iter().any(|n| !leaving.contains(n));
-                let can_shrink = is_internal && has_another && partition.state.leader.is_some();
+                let can_shrink = has_another && partition.state.leader.is_some();
                 match self.pick(index, Some(*id)) {
                     Ok(to) => self.replace(index, *id, to),
                     Err(_) if may_shrink && can_shrink => self.remove(index, *id),
@@ -364,5 +379,4 @@ impl<'a> Planner<'a> {
     }
 }
 
-const OFFLINE: &str =
-    "the partition has no leader; start a node that has it, or elect an unclean leader";
+pub(crate) const OFFLINE: &str = "the partition has no leader";

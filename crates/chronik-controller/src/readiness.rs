@@ -73,7 +73,10 @@ impl MetadataImage {
         state: &PartitionRegistration,
     ) -> Option<String> {
         if state.leader.is_none() {
-            return Some("the partition has no leader".to_owned());
+            return Some(
+                "the partition has no leader; `chronik cluster status` names the next step"
+                    .to_owned(),
+            );
         }
         let (former, target) = (
             state.former_replicas(),
@@ -94,7 +97,9 @@ impl MetadataImage {
                 Some(broker) if broker.is_active() => {
                     Some(format!("the disk of node {node} is full"))
                 }
-                Some(_) | None => Some(format!("node {node} is down; start it, or remove it")),
+                Some(_) | None => Some(format!(
+                    "node {node} is down; start it, or run `chronik cluster remove-node {node}`"
+                )),
             })
     }
 }

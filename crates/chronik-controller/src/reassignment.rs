@@ -106,6 +106,28 @@ impl PartitionRegistration {
         }
     }
 
+    /// The state after a reassignment that would wait for a replica that stays and is down, if all
+    /// replicas that go are down too: keeping them adds no copy of any record.
+    pub(crate) fn without_down_replicas(
+        &self,
+        is_active: &dyn Fn(NodeId) -> bool,
+        min_isr: Option<i32>,
+    ) -> Option<Self> {
+        let Reassignment { former, target } = self.reassignment.as_ref()?;
+        let mut going = self.replicas.iter().filter(|node| !target.contains(node));
+        let mut new = target.iter().filter(|node| !former.contains(node));
+        let may_end = self.leader.is_some()
+            && target.iter().any(|node| !is_active(*node))
+            && going.all(|node| !is_active(*node))
+            && new.all(|node| self.isr.contains(node))
+            && self.is_safe_with(target, min_isr);
+        may_end.then(|| Self {
+            replicas: target.clone(),
+            reassignment: None,
+            ..self.clone()
+        })
+    }
+
     /// Whether enough replicas stay in sync where only `replicas` are left: as many as a write needs then,
     /// or as many as have everything now. Of these some may be away: who stays could lose his disk before
     /// they return.

@@ -16,6 +16,7 @@ use chronik_types::{
 
 use crate::acl::{Acl, AclFilter};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
+use crate::log_ends::LogEnds;
 use crate::operation::Operate;
 use crate::quota::AlterClientQuotas;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
@@ -372,6 +373,9 @@ pub struct ElectLeaders {
     pub kind: ElectionType,
     /// Where, in the order of the answer; `None` for every partition there is.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
+    /// For an unclean election, the ends of [`crate::MetadataImage::logs_to_compare`]. Only a controller
+    /// that supports level 6 reads them; without them the order of the replicas decides.
+    pub log_ends: Option<LogEnds>,
 }
 
 /// Who may be elected.

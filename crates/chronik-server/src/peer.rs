@@ -71,6 +71,8 @@ pub(crate) enum PeerApiKey {
     WriteMarkers,
     /// The time of a voter's wall clock.
     WallClock,
+    /// Where a node's logs of offline partitions end.
+    LogEnds,
     /// A request that a node's console makes for its user.
     Console,
     /// Records, checks or ends a console session.
@@ -98,6 +100,7 @@ impl PeerApiKey {
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
             Self::WallClock => 10_177,
+            Self::LogEnds => 10_178,
             Self::Console => 10_190,
             Self::Session => 10_191,
         }
@@ -119,6 +122,7 @@ impl PeerApiKey {
         Self::CheckPartitions,
         Self::WriteMarkers,
         Self::WallClock,
+        Self::LogEnds,
         Self::Console,
         Self::Session,
     ];

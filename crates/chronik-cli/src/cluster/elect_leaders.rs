@@ -1,7 +1,7 @@
 //! `chronik cluster elect-leaders`: preferred and unclean leader elections.
 //!
 //! Usually their preferred replica, the first of the list, which a restart has left without its
-//! partitions. With `--unclean` any replica, where none that is in sync is left.
+//! partitions. With `--unclean` the longest replica, where none that is in sync is left.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) fn command() -> Command {
             Arg::new("unclean")
                 .long("unclean")
                 .action(ArgAction::SetTrue)
-                .help("Unclean election: for offline partitions, elect any live replica. Records that it lacks are lost"),
+                .help("Unclean election: for offline partitions, elect the running replica with the most records. Records that it lacks are lost"),
         )
         .arg(
             Arg::new("topic")

@@ -56,7 +56,7 @@ pub(super) fn commands() -> [Command; 3] {
     [rebalance, reassign, moves].map(|command| command.arg(json_flag()).args(address::options()))
 }
 
-fn id_list(name: &'static str) -> Arg {
+pub(super) fn id_list(name: &'static str) -> Arg {
     Arg::new(name)
         .long(name)
         .value_name("N,...")
@@ -65,7 +65,7 @@ fn id_list(name: &'static str) -> Arg {
         .value_parser(value_parser!(i32).range(0..))
 }
 
-fn ids<T>(args: &ArgMatches, name: &str, new: fn(i32) -> T) -> Vec<T> {
+pub(super) fn ids<T>(args: &ArgMatches, name: &str, new: fn(i32) -> T) -> Vec<T> {
     let ids = args.get_many::<i32>(name).into_iter().flatten();
     ids.copied().map(new).collect()
 }

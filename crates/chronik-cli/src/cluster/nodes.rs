@@ -6,13 +6,14 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::super::Outcome;
 use super::super::connection::Target;
-use super::operate::{self, Mode, json_flag, move_options, node_arg};
+use super::operate::{self, Mode, flag, json_flag, move_options, node_arg};
 use super::{address, connect_to};
 
 const REMOVE_NODE_HELP: &str = "\
 Works for a running or a dead node, and for the controller. A running node exits
 with code 7 at the end, and its data directory is refused from then on. The
-command is refused if a topic has more replicas than nodes would remain.
+command is refused if a topic has more replicas than running nodes would remain,
+unless --shrink is given.
 Example: chronik cluster remove-node 4 --wait";
 
 pub(super) fn commands() -> [Command; 6] {
@@ -47,6 +48,10 @@ pub(super) fn commands() -> [Command; 6] {
             "Decommission a node: drain it, take its vote away and unregister it",
         )
         .after_help(REMOVE_NODE_HELP)
+        .arg(flag(
+            "shrink",
+            "Lower the replication factor of partitions whose replica no other node can take",
+        ))
         .args(move_options()),
     ];
     commands.map(|command| command.arg(json_flag()).args(address::options()))
@@ -64,6 +69,9 @@ pub(super) async fn run(name: &str, args: &ArgMatches, target: &Target) -> Outco
         }
         "drain" => (Operation::Drain(node), Mode::of(args)),
         "undrain" => (Operation::Undrain(node), Mode::Submit),
+        "remove-node" if args.get_flag("shrink") => {
+            (Operation::RemoveNodeAndShrink(node), Mode::of(args))
+        }
         "remove-node" => (Operation::RemoveNode(node), Mode::of(args)),
         _ => unreachable!("clap requires one of the subcommands"),
     };

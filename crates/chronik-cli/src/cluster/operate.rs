@@ -172,7 +172,8 @@ const fn name(operation: &Operation) -> &'static str {
         Operation::Maintenance(_, false) => "maintenance-off",
         Operation::Drain(_) => "drain",
         Operation::Undrain(_) => "undrain",
-        Operation::RemoveNode(_) => "remove-node",
+        Operation::RemoveNode(_) | Operation::RemoveNodeAndShrink(_) => "remove-node",
+        Operation::RecreatePartitions { .. } => "recreate-partitions",
         Operation::SetReplicationFactor(..) => "replication-factor",
         Operation::Reassign { .. } => "reassign",
         Operation::Rebalance => "rebalance",
@@ -216,7 +217,13 @@ fn accepted(operation: &Operation, plan: &Plan, mode: Mode) -> String {
         Operation::Maintenance(node, false) => format!("node {node} is not in maintenance"),
         Operation::Drain(node) => format!("draining node {node}: {total}"),
         Operation::Undrain(node) => format!("node {node} takes replicas; {cancelled}"),
-        Operation::RemoveNode(node) => format!("removing node {node}: {total}"),
+        Operation::RemoveNode(node) | Operation::RemoveNodeAndShrink(node) => {
+            format!("removing node {node}: {total}")
+        }
+        Operation::RecreatePartitions { .. } => {
+            let count = plan::counted(plan.moves.len(), "partition");
+            format!("recreated {count} without records")
+        }
         Operation::SetReplicationFactor(topic, factor) => {
             format!("changing the replication factor of {topic} to {factor}: {total}")
         }

@@ -46,7 +46,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         out.line(&to_text(&response))?;
         out.line(match is_dry_run {
             true => "dry run: nothing was changed",
-            false => "recovered: start the lost nodes with empty data directories, or remove them with `chronik cluster remove-node`",
+            false => "recovered: the lost nodes must be replaced or removed; `chronik cluster status` names each next step",
         })?;
     }
     out.flush()

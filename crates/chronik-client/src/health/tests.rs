@@ -409,6 +409,7 @@ fn without_a_majority_partitions_of_nodes_that_do_nothing_are_offline() {
             problem: node 3 started with an empty data directory: start the other voters to restore the quorum
             problem: 2 partitions are offline
             note: nodes and partitions are shown as of the last contact with a controller, 40 ms ago
+            note: next step: start the voters that are down; if a majority of them is lost for good, run `chronik cluster recover` on a survivor
             note: node 2 did not respond to this command: cannot reach h2:9092
             orders-0: offline: node 2 does not answer, node 3 has an empty directory
             orders-1: offline: node 2 does not answer, node 3 has an empty directory

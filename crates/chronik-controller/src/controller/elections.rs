@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{CollectBTree, ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
 use super::topics::excessive;
 use super::{MAX_RECORDS_PER_USER_REQUEST, assumed_index, election};
@@ -12,6 +12,7 @@ use crate::delta::MetadataDelta;
 use crate::durability::effective_min_isr;
 use crate::election::{Election, Unclean};
 use crate::image::{MetadataImage, TopicImage};
+use crate::log_ends::LogEnds;
 use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
 use crate::request::{ElectLeaders, ElectionType};
 use crate::response::{ApiError, BalancedLeaders, ItemResult, PartitionResults};
@@ -29,6 +30,7 @@ pub(super) fn elect(
     let mut elections = Elections {
         image,
         kind: request.kind,
+        log_ends: request.log_ends.as_ref(),
         changed: BTreeSet::new(),
         records,
     };
@@ -51,6 +53,7 @@ pub(super) fn elect(
 struct Elections<'a> {
     image: &'a MetadataImage,
     kind: ElectionType,
+    log_ends: Option<&'a LogEnds>,
     /// Whoever asks twice is answered twice, and changes once.
     changed: BTreeSet<(&'a str, PartitionId)>,
     records: &'a mut Vec<MetadataRecord>,
@@ -112,7 +115,8 @@ impl<'a> Elections<'a> {
         if self.records.len() >= MAX_RECORDS_PER_USER_REQUEST {
             return Err(excessive());
         }
-        let is_active = |node| self.image.is_active(node);
+        let longest = self.longest_replica(topic, id, state)?;
+        let is_active = |node| self.image.is_active(node) && longest.is_none_or(|n| n == node);
         let rules = Election {
             unclean: match self.kind {
                 ElectionType::Preferred => Unclean::Off,
@@ -143,6 +147,29 @@ impl<'a> Elections<'a> {
             registration,
         });
         Ok(())
+    }
+
+    /// The running replica with the most records, if the logs decide. Of equal ones it is the first.
+    fn longest_replica(
+        &self,
+        topic: &TopicImage,
+        id: PartitionId,
+        state: &PartitionRegistration,
+    ) -> ItemResult<Option<NodeId>> {
+        let Some(ends) = self.log_ends else {
+            return Ok(None);
+        };
+        let mut longest = None;
+        for node in self.image.rivals(state) {
+            let end = ends.get(&(topic.id, id, node)).ok_or_else(|| {
+                let text = format!("Node {node} did not report where its log ends; try again.");
+                ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text)
+            })?;
+            if longest.is_none_or(|(best, _)| end > best) {
+                longest = Some((end, node));
+            }
+        }
+        Ok(longest.map(|(_, node)| node))
     }
 }
 

@@ -69,6 +69,12 @@ pub(super) fn advance(
             queued.extend(can_run.then_some((topic, id, state, target, copies)));
         } else if state.reassignment.is_some() {
             copying += usize::from(copies && can_run);
+            if !copies && records.len() < RECORDS_MAX {
+                let rules = election(image, &topic.name, &is_active, None);
+                let ended = state.without_down_replicas(&is_active, rules.min_isr);
+                let ended = ended.and_then(|after| rules.settle(state, after));
+                push_change(topic, id, ended, records);
+            }
         } else if records.len() < RECORDS_MAX {
             let rules = election(image, &topic.name, &is_active, None);
             match planned.cause {

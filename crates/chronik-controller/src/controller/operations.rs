@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
+use super::drains::{Departure, drain};
 use super::topics::check_replicas;
-use super::{Controller, election, moves, voters};
+use super::{Controller, election, moves, recreation, voters};
 use crate::image::{Capability, MetadataImage, TopicImage};
-use crate::intent::{Drain, MoveCause, NodeIntent};
+use crate::intent::{MoveCause, NodeIntent};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
-use crate::planner::Planner;
+use crate::planner::{OFFLINE, Planner, Shrink};
 use crate::record::{MetadataRecord, PartitionRegistration};
 use crate::response::{ApiError, ItemResult};
 
@@ -50,11 +51,19 @@ fn decide(
             maintenance(image, *node, *on, records);
         }
         Operation::Drain(node) => {
-            return drain(controller, image, planner(), *node, false, records);
+            let leaving = (*node, Departure::Drain);
+            return drain(controller, image, planner(), leaving, records);
         }
-        Operation::RemoveNode(node) if is_already_removed(image, *node) => {}
         Operation::RemoveNode(node) => {
-            return drain(controller, image, planner(), *node, true, records);
+            let leaving = (*node, Departure::Remove);
+            return drain(controller, image, planner(), leaving, records);
+        }
+        Operation::RemoveNodeAndShrink(node) => {
+            let leaving = (*node, Departure::RemoveAndShrink);
+            return drain(controller, image, planner(), leaving, records);
+        }
+        Operation::RecreatePartitions { lost, topics } => {
+            return recreation::recreate(controller, image, planner(), (lost, topics), records);
         }
         Operation::Undrain(node) => {
             check_known(controller, image, *node)?;
@@ -62,7 +71,10 @@ fn decide(
         }
         Operation::ContinueDrains => {
             let mut planner = planner();
-            planner.evacuate(&image.draining_nodes().collect::<Vec<_>>(), true);
+            planner.evacuate(
+                &image.draining_nodes().collect::<Vec<_>>(),
+                Shrink::InternalTopics,
+            );
             return Ok(queue(planner, MoveCause::Drain, records));
         }
         Operation::SetReplicationFactor(topics) => {
@@ -91,7 +103,7 @@ fn rebalance(
         idle.clone()?;
     }
     // Moves in progress may be waiting for a dead node, so it is replaced without waiting for them.
-    planner.evacuate(&dead, false);
+    planner.evacuate(&dead, Shrink::NoTopic);
     if idle.is_ok() {
         planner.rebalance();
     }
@@ -110,30 +122,46 @@ fn queue(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<MetadataRecor
 }
 
 /// Queues the plan's moves, or refuses the plan if a partition cannot be placed.
-fn queue_whole(planner: Planner<'_>, cause: MoveCause, records: &mut Vec<MetadataRecord>) -> Plan {
+pub(super) fn queue_whole(
+    image: &MetadataImage,
+    planner: Planner<'_>,
+    cause: MoveCause,
+    records: &mut Vec<MetadataRecord>,
+) -> Plan {
     let mut plan = queue(planner, cause, records);
-    if let Some(Unplaced {
+    let has_offline = plan.unplaced.iter().any(|item| item.reason == OFFLINE);
+    refuse_unplaced(
+        &mut plan,
+        has_offline.then(|| image.offline_advice()).flatten(),
+    );
+    plan
+}
+
+/// Refuses a plan that has a partition which cannot be placed, with the next step if one is known.
+pub(super) fn refuse_unplaced(plan: &mut Plan, advice: Option<String>) {
+    let Some(Unplaced {
         topic,
         partition,
         reason,
     }) = plan.unplaced.first()
-    {
-        let more = match plan.unplaced.len() {
-            1 => String::new(),
-            count => format!(
-                " In all, {count} partitions of {} cannot be placed.",
-                names(plan.unplaced.iter().map(|unplaced| unplaced.topic.as_str()))
-            ),
-        };
-        plan.refusal = Some(ApiError::new(
-            ErrorCode::InvalidReplicaAssignment,
-            format!("Cannot place {topic}-{partition}: {reason}.{more}"),
-        ));
-    }
-    plan
+    else {
+        return;
+    };
+    let more = match plan.unplaced.len() {
+        1 => String::new(),
+        count => format!(
+            " In all, {count} partitions of {} cannot be placed.",
+            names(plan.unplaced.iter().map(|unplaced| unplaced.topic.as_str()))
+        ),
+    };
+    let advice = advice.map_or_else(String::new, |advice| format!(" First, {advice}."));
+    plan.refusal = Some(ApiError::new(
+        ErrorCode::InvalidReplicaAssignment,
+        format!("Cannot place {topic}-{partition}: {reason}.{more}{advice}"),
+    ));
 }
 
-fn names<'a>(topics: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn names<'a>(topics: impl Iterator<Item = &'a str>) -> String {
     let topics: BTreeSet<_> = topics.collect_btree();
     let first: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
     match topics.len() - first.len() {
@@ -167,10 +195,6 @@ pub(super) fn check_known(
     ))
 }
 
-fn is_already_removed(image: &MetadataImage, node: NodeId) -> bool {
-    matches!(image.node_intent(node).drain, Drain::Removed(_))
-}
-
 pub(super) fn set_intent(
     image: &MetadataImage,
     node: NodeId,
@@ -193,7 +217,7 @@ fn busy<T>(what: &str) -> ItemResult<T> {
 }
 
 /// Refuses while any partition is moving.
-fn check_idle(image: &MetadataImage) -> ItemResult<()> {
+pub(super) fn check_idle(image: &MetadataImage) -> ItemResult<()> {
     if let Some(node) = image
         .draining_nodes()
         .find(|n| moves::is_leaving(image, *n))
@@ -275,57 +299,6 @@ fn maintenance(image: &MetadataImage, node: NodeId, on: bool, records: &mut Vec<
     }
 }
 
-fn drain(
-    controller: &Controller,
-    image: &MetadataImage,
-    mut planner: Planner<'_>,
-    node: NodeId,
-    remove: bool,
-    records: &mut Vec<MetadataRecord>,
-) -> ItemResult<Plan> {
-    check_known(controller, image, node)?;
-    let intent = image.node_intent(node);
-    // Other moves may be waiting for a node that is down or full, so such a node need not wait for them.
-    if intent.takes_replicas() && moves::can_replicate(image, node) {
-        check_idle(image)?;
-    }
-    let mut leaving: Vec<_> = image.draining_nodes().filter(|n| *n != node).collect();
-    leaving.push(node);
-    let remaining = image.brokers().filter(|b| !leaving.contains(&b.node));
-    let remaining = remaining.count();
-    if remaining == 0 {
-        return refuse(format!("Node {node} is the last node that takes replicas."));
-    }
-    if remove {
-        voters::check_quorum_without(controller, image, node)?;
-    }
-    planner.evacuate(&leaving, true);
-    let drain = match remove || intent.drain == Drain::Removing {
-        true => Drain::Removing,
-        false => Drain::Draining,
-    };
-    set_intent(image, node, NodeIntent { drain, ..intent }, records);
-    let mut plan = queue_whole(planner, MoveCause::Drain, records);
-    let too_wide = image.topics().filter(|topic| {
-        let mut partitions = topic.partitions();
-        !topic.name.is_internal()
-            && partitions
-                .any(|(id, state)| image.final_replicas(topic.id, id, state).len() > remaining)
-    });
-    let too_wide = names(too_wide.map(|topic| topic.name.as_str()));
-    if !too_wide.is_empty() && plan.refusal.is_some() {
-        plan.refusal = Some(ApiError::new(
-            ErrorCode::InvalidReplicationFactor,
-            format!(
-                "Without node {node}, {remaining} node(s) would remain, and these topics have more \
-                 replicas: {too_wide}. Add a node, or lower their replication factor with \
-                 `chronik topic alter TOPIC --replication-factor {remaining}`."
-            ),
-        ));
-    }
-    Ok(plan)
-}
-
 fn set_replication_factor(
     image: &MetadataImage,
     mut planner: Planner<'_>,
@@ -351,13 +324,20 @@ fn set_replication_factor(
             ));
         }
         for (id, state) in topic.partitions() {
-            if image.final_replicas(topic.id, id, state).len() != factor {
+            // A stalled move is replaced: it may never end, and may be impossible to cancel.
+            let is_stalled = image.move_stall(topic, id, state).is_some();
+            if image.final_replicas(topic.id, id, state).len() != factor && !is_stalled {
                 check_settled(image, topic, id, state)?;
             }
         }
         planner.set_replication_factor(topic, factor);
     }
-    Ok(queue_whole(planner, MoveCause::ReplicationFactor, records))
+    Ok(queue_whole(
+        image,
+        planner,
+        MoveCause::ReplicationFactor,
+        records,
+    ))
 }
 
 fn reassign(
@@ -379,5 +359,5 @@ fn reassign(
         }
         planner.reassign(topic, *id, replicas);
     }
-    Ok(queue_whole(planner, MoveCause::Reassign, records))
+    Ok(queue_whole(image, planner, MoveCause::Reassign, records))
 }

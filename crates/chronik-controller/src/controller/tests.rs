@@ -5,6 +5,7 @@ mod brokers;
 mod capacity;
 mod elections;
 mod features;
+mod losses;
 mod model;
 mod operations;
 mod quotas;

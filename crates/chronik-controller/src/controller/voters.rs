@@ -74,11 +74,21 @@ pub(super) fn check_quorum_without(
         .copied()
         .filter(stays)
         .collect_btree();
-    if remaining.is_empty() {
+    let is_down = !image.is_active(node);
+    if remaining.is_empty() || (is_down && !remaining.iter().any(|v| image.is_active(*v))) {
+        let cause = match remaining.is_empty() {
+            true => format!("Node {node} is the last voter of the metadata quorum"),
+            false => "Every running voter of the metadata quorum is giving up its vote".to_owned(),
+        };
+        let heir = image.brokers_for_replicas().find(|b| b.node != node);
+        let heir = heir.map_or_else(|| "NODE".to_owned(), |heir| heir.node.to_string());
         return refuse(format!(
-            "Node {node} is the last voter of the metadata quorum; make another node a voter first \
-             with `chronik cluster add-voter`."
+            "{cause}; make another node a voter first with `chronik cluster add-voter {heir}`."
         ));
+    }
+    // The share of running voters only grows without one that is down.
+    if is_down {
+        return Ok(());
     }
     let down = remaining.iter().filter(|voter| !image.is_active(**voter));
     let down: Vec<_> = down.map(ToString::to_string).collect();

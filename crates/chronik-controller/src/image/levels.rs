@@ -1,6 +1,6 @@
 //! What the finalised feature levels allow.
 
-use chronik_types::{ChronikVersion, ErrorCode, TransactionVersion};
+use chronik_types::{ChronikVersion, ErrorCode, NodeId, TransactionVersion};
 
 use super::MetadataImage;
 use crate::response::{ApiError, ItemResult};
@@ -48,6 +48,21 @@ impl MetadataImage {
             level as i16
         );
         Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
+    }
+
+    /// Whether a node has registered with support for a level, which need not be finalised.
+    #[must_use]
+    pub fn node_supports(&self, node: NodeId, level: ChronikVersion) -> bool {
+        let mut features = self.broker(node).into_iter().flat_map(|b| &b.features);
+        features.any(|f| f.name == ChronikVersion::NAME && f.max >= level as i16)
+    }
+
+    /// An active node that does not support a level. Nodes that are lost keep the level from being
+    /// finalised, so the requests that deal with their loss depend on this instead.
+    #[must_use]
+    pub fn running_node_without(&self, level: ChronikVersion) -> Option<NodeId> {
+        let mut nodes = self.brokers().map(|broker| broker.node);
+        nodes.find(|node| self.is_active(*node) && !self.node_supports(*node, level))
     }
 
     /// The transaction protocol of the finalised `transaction.version`.

@@ -46,6 +46,8 @@ impl Operation {
             Self::Reassign(_) => 10,
             Self::Rebalance { .. } => 11,
             Self::CancelMoves(_) => 12,
+            Self::RemoveNodeAndShrink(_) => 13,
+            Self::RecreatePartitions { .. } => 14,
         }
     }
 
@@ -57,7 +59,12 @@ impl Operation {
             | Self::OfferVote(node)
             | Self::Drain(node)
             | Self::Undrain(node)
-            | Self::RemoveNode(node) => w.node(*node),
+            | Self::RemoveNode(node)
+            | Self::RemoveNodeAndShrink(node) => w.node(*node),
+            Self::RecreatePartitions { lost, topics } => {
+                write_nodes(w, lost);
+                w.list(topics.iter(), |w, name| w.str(name));
+            }
             Self::Maintenance(node, on) => {
                 w.node(*node);
                 w.bool(*on);
@@ -98,6 +105,11 @@ impl Operation {
                 dead: r.list(Reader::node)?,
             },
             12 => Self::CancelMoves(r.list(|r| Ok((r.str()?, r.list(read_partition)?)))?),
+            13 => Self::RemoveNodeAndShrink(r.node()?),
+            14 => Self::RecreatePartitions {
+                lost: r.list(Reader::node)?,
+                topics: r.list(Reader::str)?,
+            },
             kind => {
                 let what = "cluster operation";
                 return Err(DecodeError::UnknownKind { what, kind });

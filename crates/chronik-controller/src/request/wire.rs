@@ -24,6 +24,7 @@ use super::{
 use crate::acl::{Acl, AclFilter};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
+use crate::log_ends;
 use crate::operation::Operate;
 use crate::quota::AlterClientQuotas;
 use crate::record::{
@@ -434,7 +435,14 @@ impl AlterPartitionItem {
 
 impl ElectLeaders {
     fn write(&self, w: &mut Writer) {
-        w.bool(self.kind == ElectionType::Unclean);
+        match (self.kind, &self.log_ends) {
+            (ElectionType::Preferred, _) => w.u8(0),
+            (ElectionType::Unclean, None) => w.u8(1),
+            (ElectionType::Unclean, Some(ends)) => {
+                w.u8(2);
+                log_ends::write(w, ends);
+            }
+        }
         w.option(self.topics.as_ref(), |w, topics| {
             w.list(topics.iter(), |w, (name, partitions)| {
                 w.str(name);
@@ -445,12 +453,18 @@ impl ElectLeaders {
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let partition = |r: &mut Reader<'_>| Ok(PartitionId::new(r.i32()?));
+        let (kind, log_ends) = match r.u8()? {
+            0 => (ElectionType::Preferred, None),
+            1 => (ElectionType::Unclean, None),
+            2 => (ElectionType::Unclean, Some(log_ends::read(r)?)),
+            kind => {
+                let what = "election";
+                return Err(DecodeError::UnknownKind { what, kind });
+            }
+        };
         Ok(Self {
-            kind: if r.bool()? {
-                ElectionType::Unclean
-            } else {
-                ElectionType::Preferred
-            },
+            kind,
+            log_ends,
             topics: r.option(|r| r.list(|r| Ok((r.str()?, r.list(partition)?))))?,
         })
     }

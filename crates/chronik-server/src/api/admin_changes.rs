@@ -188,6 +188,7 @@ fn operated_topics(operation: &Operation) -> Vec<&str> {
         Operation::SetReplicationFactor(topics) => topics.iter().map(|t| t.0.as_str()).collect(),
         Operation::Reassign(partitions) => partitions.iter().map(|p| p.0.as_str()).collect(),
         Operation::CancelMoves(topics) => topics.iter().map(|t| t.0.as_str()).collect(),
+        Operation::RecreatePartitions { topics, .. } => topics.iter().map(String::as_str).collect(),
         _ => Vec::new(),
     };
     topics.dedup();

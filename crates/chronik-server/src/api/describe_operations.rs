@@ -60,6 +60,12 @@ impl Handler for DescribeOperations {
             concurrent_moves_max: count(settings.moves().concurrent_max),
             nodes,
             moves,
+            advice: message(
+                survey
+                    .is_current
+                    .then(|| image.advice(&survey.voters))
+                    .flatten(),
+            ),
         }
         .into()
     }

@@ -1,8 +1,8 @@
 //! ElectLeaders: v0-v2. An operator asks for other leaders (KIP-460).
 //!
 //! Behaviour: null topics mean every partition, and the answer then leaves out those that need no
-//! election. Type 0 wants the preferred replica where that is in sync, type 1 anybody where nobody
-//! leads. A request for many partitions is sent to the controller in parts.
+//! election. Type 0 wants the preferred replica where that is in sync, type 1 the running replica with
+//! the most records of a partition without a leader. A request for many partitions is sent to the controller in parts.
 //! Version notes: v0 knows type 0 alone; v1 has an error of its own beside those of partitions.
 
 use std::ops::RangeInclusive;
@@ -65,14 +65,22 @@ async fn submit(
 ) -> Result<Vec<ReplicaElectionResult>, ApiError> {
     let clock = &context.node.env.clock;
     let began = clock.now();
-    let parts = match &request.topic_partitions {
+    let parts: Vec<Option<Part>> = match &request.topic_partitions {
         Some(topics) => split(topics).into_iter().map(Some).collect(),
         None => vec![None],
     };
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
     let mut texts = 0;
     for topics in parts {
-        let elections = chronik_controller::ElectLeaders { kind, topics };
+        let log_ends = match kind {
+            ElectionType::Preferred => None,
+            ElectionType::Unclean => Box::pin(context.node.log_ends(topics.as_deref())).await,
+        };
+        let elections = chronik_controller::ElectLeaders {
+            kind,
+            topics,
+            log_ends,
+        };
         let elections = ControllerRequest::ElectLeaders(elections);
         let spent_ms = i32::try_from(clock.now().since(began).as_millis()).unwrap_or(i32::MAX);
         let timeout_ms = request.timeout_ms.saturating_sub(spent_ms);

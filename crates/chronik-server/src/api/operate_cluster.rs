@@ -74,6 +74,16 @@ fn operation(request: &OperateClusterRequest) -> Option<Operation> {
             });
             Operation::CancelMoves(named.collect())
         }
+        12 => Operation::RemoveNodeAndShrink(node),
+        13 => Operation::RecreatePartitions {
+            lost: request
+                .lost_nodes
+                .iter()
+                .copied()
+                .map(NodeId::new)
+                .collect(),
+            topics: topics.map(name).collect(),
+        },
         _ => return None,
     })
 }

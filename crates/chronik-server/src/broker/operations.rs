@@ -41,6 +41,12 @@ impl Broker {
         let done = async {
             self.health.reached(Stage::Ready).await;
             self.wait_for_level(Capability::Operations).await?;
+            if let Some(old) = self.image().running_node_without(operation.level()) {
+                return Err(ApiError::new(
+                    ErrorCode::UnsupportedVersion,
+                    format!("Node {old} is too old for this operation; upgrade all running nodes."),
+                ));
+            }
             let usage = match operation.moves_data() {
                 true => self.usage(&self.image()).await?,
                 false => Usage::default(),

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::MetadataImage;
 use chronik_controller::codec::{Reader, Writer};
 use chronik_io::{Clock, WallReference};
 use chronik_raft::RaftNode;
@@ -66,7 +65,7 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         let others = voters.iter().filter(|(node, _)| **node != me);
         let others = others.filter(|(node, _)| image.broker(**node).is_some());
         let (current, older): (Vec<_>, Vec<_>) =
-            others.partition(|(node, _)| reports_its_time(&image, **node));
+            others.partition(|(node, _)| image.node_supports(**node, ChronikVersion::Maintenance));
         drop(image);
         readings.extend(older.into_iter().map(|(node, _)| (*node, Reading::Agrees)));
         let calls = current.into_iter().map(|(node, address)| {
@@ -108,11 +107,6 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         };
         clock.sleep_until(clock.now() + pause).await;
     }
-}
-
-fn reports_its_time(image: &MetadataImage, node: NodeId) -> bool {
-    let mut features = image.broker(node).into_iter().flat_map(|b| &b.features);
-    features.any(|f| f.name == ChronikVersion::NAME && f.max >= ChronikVersion::Maintenance as i16)
 }
 
 /// The bounds within which a majority of `voters` is no earlier, and a majority no later.

@@ -167,6 +167,8 @@ impl ReplicaManager {
         let was_registered = self
             .is_registered
             .swap(broker_epoch.is_some(), Ordering::AcqRel);
+        let was_live = self.replication.all_live_brokers().contains_key(&self.node);
+        let was_present = was_registered && was_live && image.is_active(self.node);
         if !delta.brokers.is_empty() {
             self.replication.set_brokers(image, was_registered);
         }
@@ -197,7 +199,7 @@ impl ReplicaManager {
         }
         // After the roles: producers wait for those, and this waits for the disk.
         if broker_epoch.is_some() {
-            self.give_up_moved(&changed, was_registered).await;
+            self.give_up_moved(&changed, was_present).await;
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {

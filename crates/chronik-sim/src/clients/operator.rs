@@ -163,6 +163,7 @@ async fn send(connection: &Connection, operation: &Operation) -> Result<Reply, C
         topics,
         validate_only: false,
         timeout_ms: TIMEOUT_MS,
+        lost_nodes: Vec::new(),
     };
     let response = connection.call(&request, 0).await?;
     Ok(Reply {

@@ -31,7 +31,9 @@ impl Goal {
     pub(super) fn of(operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Drain(node) => Some(Self::Drained(*node)),
-            Operation::RemoveNode(node) => Some(Self::Removed(*node)),
+            Operation::RemoveNode(node) | Operation::RemoveNodeAndShrink(node) => {
+                Some(Self::Removed(*node))
+            }
             Operation::SetReplicationFactor(topic, factor) => Some(Self::ReplicationFactor(
                 topic.clone(),
                 usize::from(factor.unsigned_abs()),
@@ -50,6 +52,7 @@ impl Goal {
             | Operation::RemoveVoter(_)
             | Operation::Maintenance(..)
             | Operation::Undrain(_)
+            | Operation::RecreatePartitions { .. }
             | Operation::CancelMoves(..)
             | Operation::CancelAllMoves => None,
         }

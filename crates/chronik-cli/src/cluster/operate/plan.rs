@@ -45,7 +45,7 @@ pub(crate) fn move_cells(planned: &Move) -> Vec<String> {
     ]
 }
 
-pub(super) fn moves_table(moves: &[Move]) -> String {
+pub(crate) fn moves_table(moves: &[Move]) -> String {
     let row = |planned: &Move| [move_cells(planned), vec![size(planned.bytes)]].concat();
     let header = ["TOPIC", "PARTITION", "FROM", "TO", "TO COPY"];
     page(&header, &[1, 4], moves.iter().map(row))

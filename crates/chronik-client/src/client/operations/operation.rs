@@ -23,6 +23,15 @@ pub enum Operation {
     Undrain(NodeId),
     /// Drains a node, takes its vote away and unregisters it.
     RemoveNode(NodeId),
+    /// As [`Self::RemoveNode`], but a replica that no other node can take is dropped.
+    RemoveNodeAndShrink(NodeId),
+    /// Gives partitions whose replicas are all on lost nodes new, empty replicas.
+    RecreatePartitions {
+        /// The nodes whose data is lost.
+        lost: Vec<NodeId>,
+        /// The topics; all if there is none.
+        topics: Vec<String>,
+    },
     /// Gives every partition of a topic this number of replicas.
     SetReplicationFactor(String, i16),
     /// Gives partitions of a topic the same replicas.
@@ -51,8 +60,10 @@ impl Operation {
             | Self::Maintenance(node, _)
             | Self::Drain(node)
             | Self::Undrain(node)
-            | Self::RemoveNode(node) => Some(*node),
+            | Self::RemoveNode(node)
+            | Self::RemoveNodeAndShrink(node) => Some(*node),
             Self::SetReplicationFactor(..)
+            | Self::RecreatePartitions { .. }
             | Self::Reassign { .. }
             | Self::Rebalance
             | Self::CancelMoves(..)
@@ -89,6 +100,15 @@ impl Operation {
             Self::Rebalance => (10, Vec::new()),
             Self::CancelMoves(name, partitions) => (11, topic(name, -1, partitions, &[])),
             Self::CancelAllMoves => (11, Vec::new()),
+            Self::RemoveNodeAndShrink(_) => (12, Vec::new()),
+            Self::RecreatePartitions { topics, .. } => {
+                let topics = topics.iter().flat_map(|name| topic(name, -1, &[], &[]));
+                (13, topics.collect())
+            }
+        };
+        let lost_nodes = match self {
+            Self::RecreatePartitions { lost, .. } => lost.iter().map(|node| node.get()).collect(),
+            _ => Vec::new(),
         };
         m::OperateClusterRequest {
             operation,
@@ -96,6 +116,7 @@ impl Operation {
             topics,
             validate_only,
             timeout_ms,
+            lost_nodes,
         }
     }
 }

@@ -24,6 +24,8 @@ pub struct Operations {
     pub nodes: BTreeMap<NodeId, NodeState>,
     /// Queued and running moves, if they were requested.
     pub moves: Vec<MoveProgress>,
+    /// The operator's next step while nodes are down.
+    pub advice: Option<String>,
 }
 
 /// One node in [`Operations`].
@@ -92,6 +94,7 @@ impl Operations {
             concurrent_moves_max: count(response.concurrent_moves_max),
             nodes: response.nodes.into_iter().map(node).collect(),
             moves: response.moves.into_iter().map(MoveProgress::read).collect(),
+            advice: response.advice.map(|advice| advice.to_string()),
         }
     }
 }

@@ -13,7 +13,11 @@ impl World {
                 .map(|(name, partitions)| (name.to_owned(), ids(partitions)))
                 .collect()
         });
-        let request = ControllerRequest::ElectLeaders(ElectLeaders { kind, topics });
+        let request = ControllerRequest::ElectLeaders(ElectLeaders {
+            kind,
+            topics,
+            log_ends: None,
+        });
         let ControllerResponse::ElectLeaders(Ok(results)) = self.submit(request) else {
             panic!("another answer")
         };
@@ -158,6 +162,7 @@ fn more_partitions_than_a_decision_may_change_are_refused() {
     let response = world.submit(ControllerRequest::ElectLeaders(ElectLeaders {
         kind: ElectionType::Preferred,
         topics: Some(vec![("a".to_owned(), partitions)]),
+        log_ends: None,
     }));
     assert!(
         matches!(&response, ControllerResponse::ElectLeaders(Err(error))

@@ -318,7 +318,13 @@ impl Model {
         let brokers = i32::try_from(self.directories.len()).expect("few");
         let id = i32::from(who) % brokers + 1;
         let is_registered = self.world.image.broker(node(id)).is_some();
-        let elect = |kind| ControllerRequest::ElectLeaders(ElectLeaders { kind, topics: None });
+        let elect = |kind| {
+            ControllerRequest::ElectLeaders(ElectLeaders {
+                kind,
+                topics: None,
+                log_ends: None,
+            })
+        };
         match what {
             0..=5 => self.replicate(how, more),
             6..=8 => self.propose(how),

@@ -74,7 +74,7 @@ impl World {
         plan
     }
 
-    fn refusal(&mut self, operation: Operation) -> String {
+    pub(super) fn refusal(&mut self, operation: Operation) -> String {
         self.operate(operation).refusal.unwrap().to_string()
     }
 
@@ -132,11 +132,11 @@ impl World {
     }
 }
 
-fn factor(name: &str, factor: i16) -> Operation {
+pub(super) fn factor(name: &str, factor: i16) -> Operation {
     Operation::SetReplicationFactor(vec![(name.to_owned(), factor)])
 }
 
-fn reassign(name: &str, partition: i32, replicas: &[i32]) -> Operation {
+pub(super) fn reassign(name: &str, partition: i32, replicas: &[i32]) -> Operation {
     let replicas = replicas.iter().copied().map(node).collect();
     Operation::Reassign(vec![(
         name.to_owned(),
@@ -185,7 +185,7 @@ fn three_nodes_become_one_and_internal_topics_follow() {
     check(
         &world.refusal(Operation::RemoveNode(node(3))),
         expect![
-            "INVALID_REPLICATION_FACTOR: Without node 3, 2 node(s) would remain, and these topics have more replicas: a. Add a node, or lower their replication factor with `chronik topic alter TOPIC --replication-factor 2`."
+            "INVALID_REPLICATION_FACTOR: Without node 3, 2 running node(s) would remain, and these topics have more replicas: a. Add a node, or lower their replication factor with `chronik topic alter TOPIC --replication-factor 2`. `chronik cluster remove-node 3 --shrink` does that for all of them."
         ],
     );
     world.accept(factor("a", 1));
@@ -265,7 +265,7 @@ fn mistakes_are_refused_with_their_cause() {
         expect![[r#"
         BROKER_ID_NOT_REGISTERED: Node 9 is not part of the cluster, whose nodes are 1, 2, 3, 4.
         BROKER_NOT_AVAILABLE: Node 4 is down; start it before it becomes a voter.
-        INVALID_REPLICA_ASSIGNMENT: Cannot place lone-0: the partition has no leader; start a node that has it, or elect an unclean leader.
+        INVALID_REPLICA_ASSIGNMENT: Cannot place lone-0: the partition has no leader. First, 1 partition(s) have no running replica; start node(s) 4 with their data, or if that is gone for good, recreate the partitions without records: `chronik cluster recreate-partitions --lost-nodes 4`.
         UNKNOWN_TOPIC_OR_PARTITION: Topic b does not exist.
         INVALID_REPLICATION_FACTOR: Replication factor 0 is not possible: it must be at least 1, and 4 node(s) can take replicas.
         INVALID_REPLICA_ASSIGNMENT: Cannot place a-0: every other node already has a replica, is down or is draining.
@@ -278,7 +278,7 @@ fn mistakes_are_refused_with_their_cause() {
         REASSIGNMENT_IN_PROGRESS: Another operation is in progress: a-0 is moving (reassign). Wait for it with `chronik cluster moves --wait`, or cancel it with `chronik cluster moves --cancel`.
         REASSIGNMENT_IN_PROGRESS: Another operation is in progress: a-0 is moving (reassign). Wait for it with `chronik cluster moves --wait`, or cancel it with `chronik cluster moves --cancel`.
         INVALID_REQUEST: Without node 2 the metadata quorum would have no running majority, because node 3 is down; start or remove that node first.
-        INVALID_REQUEST: Node 1 is the last voter of the metadata quorum; make another node a voter first with `chronik cluster add-voter`."#]],
+        INVALID_REQUEST: Node 1 is the last voter of the metadata quorum; make another node a voter first with `chronik cluster add-voter 2`."#]],
     );
 }
 
@@ -318,7 +318,10 @@ fn a_move_to_a_node_that_died_is_planned_again_when_that_node_is_removed() {
     let topic = world.image.topic("a").unwrap();
     let (id, state) = topic.partitions().next().unwrap();
     let stall = world.image.move_stall(topic, id, state);
-    assert_eq!(stall.unwrap(), "node 5 is down; start it, or remove it");
+    assert_eq!(
+        stall.unwrap(),
+        "node 5 is down; start it, or run `chronik cluster remove-node 5`"
+    );
     world.accept(Operation::RemoveNode(node(5)));
     world.settle();
     assert_eq!(world.replica_sets("a"), [[1, 4]]);

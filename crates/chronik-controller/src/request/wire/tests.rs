@@ -146,7 +146,11 @@ fn alter_partition() -> impl Strategy<Value = AlterPartition> {
 fn elect_leaders() -> impl Strategy<Value = ElectLeaders> {
     let kind = select(&[ElectionType::Preferred, ElectionType::Unclean]);
     let topics = vec((any::<String>(), vec(partition(), 0..3)), 0..3);
-    (kind, proptest::option::of(topics)).prop_map(|(kind, topics)| ElectLeaders { kind, topics })
+    (kind, proptest::option::of(topics)).prop_map(|(kind, topics)| ElectLeaders {
+        kind,
+        topics,
+        log_ends: None,
+    })
 }
 
 fn alter_partition_reassignments() -> impl Strategy<Value = AlterPartitionReassignments> {
@@ -272,6 +276,9 @@ fn operation() -> impl Strategy<Value = Operation> {
         node().prop_map(Operation::Drain),
         node().prop_map(Operation::Undrain),
         node().prop_map(Operation::RemoveNode),
+        node().prop_map(Operation::RemoveNodeAndShrink),
+        (nodes(), vec(any::<String>(), 0..3))
+            .prop_map(|(lost, topics)| Operation::RecreatePartitions { lost, topics }),
         Just(Operation::ContinueDrains),
         vec(any::<(String, i16)>(), 0..3).prop_map(Operation::SetReplicationFactor),
         vec((any::<String>(), partition(), nodes()), 0..3).prop_map(Operation::Reassign),

@@ -48,13 +48,13 @@ impl ReplicaManager {
 
     /// Those of the partitions that only other nodes have now serve no more, and their logs go. What the
     /// others may lack is set aside: a log that is damaged, one that has what its leader lacked, and,
-    /// as in Kafka, whatever moved away while this node was not there. To be called only once the
+    /// as in Kafka, whatever moved away while this node was down or fenced. To be called only once the
     /// metadata has this process: what it said before may not be so any more, and who has the partition
     /// again needs its log.
     pub(super) async fn give_up_moved(
         &self,
         partitions: &[(&TopicImage, PartitionId)],
-        was_registered: bool,
+        was_present: bool,
     ) {
         let (mut whole_elsewhere, mut kept) = (Vec::new(), Vec::new());
         for (topic, id) in partitions {
@@ -67,7 +67,7 @@ impl ReplicaManager {
             self.retire_partition(key);
             // None of those that are kept is being cut: its files must not be missing then.
             match self.logs.get(topic.id, *id) {
-                Some(log) if !was_registered || is_ahead || log.is_offline() => kept.push(log),
+                Some(log) if !was_present || is_ahead || log.is_offline() => kept.push(log),
                 Some(log) => whole_elsewhere.push(log),
                 None => {}
             }

@@ -4,6 +4,7 @@
 //! the load judge. Which node is hit is chosen for the worst: mostly the one that leads the metadata
 //! log, which leads a partition as well.
 
+mod advice;
 mod clocks;
 mod corrupt;
 mod disks;

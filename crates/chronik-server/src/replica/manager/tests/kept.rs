@@ -112,3 +112,21 @@ async fn a_damaged_log_from_before_does_not_stop_a_partition_that_comes_back() {
         assert_eq!(set_aside(dir.path()), kept);
     }
 }
+
+#[tokio::test]
+async fn a_log_is_set_aside_when_its_partition_moves_away_while_this_node_is_fenced() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
+    let led = led(&manager, &mut image).await;
+    let written = led.append(Acks::Leader, |log, _| log.append(batch()));
+    assert!(written.is_ok());
+    let fenced = MetadataRecord::BrokerChanged {
+        node: NODE,
+        fenced: true,
+        shutting_down: false,
+    };
+    decide(&manager, &mut image, vec![fenced]).await;
+    let left = moved_away(&manager, &mut image, led.key(), dir.path()).await;
+    assert_eq!(left, (false, 1));
+}

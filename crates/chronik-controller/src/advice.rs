@@ -1,0 +1,95 @@
+//! The next step for an operator whose cluster has nodes that are down.
+//!
+//! Partitions without a leader come first, because no replica can move without one. Each command either
+//! succeeds or is refused with a further step, so repeating this ends in a healthy cluster
+//! (`controller/tests/losses.rs`). Absent: a cluster without a controller, which needs a recovery first.
+
+use std::collections::BTreeSet;
+
+use chronik_types::{CollectBTree, NodeId};
+
+use crate::image::{MetadataImage, TopicImage};
+use crate::intent::Drain;
+
+impl MetadataImage {
+    /// What to do next, with its command in backticks; `None` if no node is down, or only waiting helps.
+    #[must_use]
+    pub fn advice(&self, voters: &BTreeSet<NodeId>) -> Option<String> {
+        self.offline_advice()
+            .or_else(|| self.removal_advice(voters))
+    }
+
+    /// For partitions without a leader.
+    pub(crate) fn offline_advice(&self) -> Option<String> {
+        let (mut lost, mut holders, mut behind) = (0, BTreeSet::new(), 0);
+        let states = self.topics().flat_map(TopicImage::partitions);
+        for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
+            if state.replicas.iter().any(|node| self.is_active(*node)) {
+                behind += 1;
+            } else {
+                lost += 1;
+                holders.extend(state.replicas.iter().copied());
+            }
+        }
+        // First, because an election of all partitions would fail for these.
+        if lost > 0 {
+            let holders = ids(&holders);
+            return Some(format!(
+                "{lost} partition(s) have no running replica; start node(s) {holders} with their data, or \
+                 if that is gone for good, recreate the partitions without records: `chronik cluster \
+                 recreate-partitions --lost-nodes {holders}`"
+            ));
+        }
+        (behind > 0).then(|| {
+            format!(
+                "{behind} offline partition(s) have only running replicas that may lack records; start \
+                 every node that still has its data, and if they stay offline, run `chronik cluster \
+                 elect-leaders --unclean`, which gives up the records that no running replica has"
+            )
+        })
+    }
+
+    /// For a cluster in which every running node is being drained or removed.
+    pub(crate) fn undrain_advice(&self) -> Option<String> {
+        let draining = self.draining_nodes().find(|node| self.is_active(*node));
+        let node = draining.filter(|_| self.brokers_for_replicas().next().is_none())?;
+        Some(format!(
+            "no running node takes replicas, so add a node or run `chronik cluster undrain {node}`"
+        ))
+    }
+
+    fn removal_advice(&self, voters: &BTreeSet<NodeId>) -> Option<String> {
+        let brokers = self.brokers().map(|broker| broker.node);
+        let known = brokers.chain(voters.iter().chain(self.replica_counts.keys()).copied());
+        let down: BTreeSet<_> = known.filter(|node| !self.is_active(*node)).collect_btree();
+        let stays = |node: &NodeId| self.node_intent(*node).drain != Drain::Removing;
+        let awaited: BTreeSet<_> = down.iter().copied().filter(stays).collect_btree();
+        if let Some(first) = awaited.first() {
+            return Some(format!(
+                "start node(s) {} again, with an empty data directory if the disk is lost; a node that \
+                 will not return is removed with `chronik cluster remove-node {first}`",
+                ids(&awaited)
+            ));
+        }
+        let stuck = down
+            .iter()
+            .find(|node| self.has_unplanned_replica(**node))?;
+        Some(format!(
+            "the removal of node {stuck} cannot place all replicas; `chronik cluster remove-node \
+             {stuck}` says why"
+        ))
+    }
+
+    fn has_unplanned_replica(&self, node: NodeId) -> bool {
+        self.topics().any(|topic| {
+            let mut partitions = topic.partitions();
+            partitions.any(|(id, state)| self.final_replicas(topic.id, id, state).contains(&node))
+        })
+    }
+}
+
+/// As the command line takes them.
+pub(crate) fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let ids: Vec<_> = nodes.into_iter().map(ToString::to_string).collect();
+    ids.join(",")
+}

@@ -1,0 +1,107 @@
+//! Where the replicas of offline partitions end, so that an unclean election keeps the most records.
+//!
+//! ```text
+//! replica: topic id, partition i32, node i32
+//! log end: is usable bool, last epoch option i32, offset i64
+//! ```
+//! The nodes report them for each election. They are not part of the metadata log.
+
+use std::collections::BTreeMap;
+
+use chronik_types::{CollectBTree, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
+
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::controller::MAX_RECORDS_PER_USER_REQUEST;
+use crate::image::{MetadataImage, TopicImage};
+use crate::record::PartitionRegistration;
+
+/// The end of one replica's log. The greatest is the best leader.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LogEnd {
+    /// Whether the node can read and write the log.
+    pub is_usable: bool,
+    /// The leader epoch of the last record; `None` if there is no record.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The log end offset.
+    pub offset: Offset,
+}
+
+/// The ends that the nodes have reported.
+pub type LogEnds = BTreeMap<(TopicId, PartitionId, NodeId), LogEnd>;
+
+impl LogEnd {
+    /// Appends its bytes.
+    pub fn write(self, w: &mut Writer) {
+        w.bool(self.is_usable);
+        w.option(self.last_epoch, |w, epoch| w.i32(epoch.get()));
+        w.i64(self.offset.get());
+    }
+
+    /// Reads what [`Self::write`] wrote.
+    pub fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            is_usable: r.bool()?,
+            last_epoch: r.option(|r| r.i32().map(LeaderEpoch::new))?,
+            offset: Offset::new(r.i64()?),
+        })
+    }
+}
+
+pub(crate) fn write(w: &mut Writer, ends: &LogEnds) {
+    w.list(ends.iter(), |w, ((topic, partition, node), end)| {
+        w.uuid(topic.get());
+        w.i32(partition.get());
+        w.node(*node);
+        end.write(w);
+    });
+}
+
+pub(crate) fn read(r: &mut Reader<'_>) -> Result<LogEnds, DecodeError> {
+    let ends = r.list(|r| {
+        let (topic, partition) = (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?));
+        Ok(((topic, partition, r.node()?), LogEnd::read(r)?))
+    })?;
+    Ok(ends.into_iter().collect_btree())
+}
+
+impl MetadataImage {
+    /// For each node, the logs whose ends an unclean election of these partitions, or of all, compares.
+    #[must_use]
+    pub fn logs_to_compare(
+        &self,
+        topics: Option<&[(String, Vec<PartitionId>)]>,
+    ) -> BTreeMap<NodeId, Vec<(TopicId, PartitionId)>> {
+        let named = topics.into_iter().flatten();
+        let named = named.filter_map(|(name, ids)| Some((self.topic(name)?, ids)));
+        let named = named.flat_map(|(topic, ids)| ids.iter().map(move |id| (topic, *id)));
+        let all = self.topics().take_while(|_| topics.is_none());
+        let all = all.flat_map(|topic| topic.partitions().map(move |(id, _)| (topic, id)));
+        let contested = named
+            .chain(all)
+            .filter_map(|(topic, id): (&TopicImage, PartitionId)| {
+                let rivals = self.rivals(topic.partition(id)?);
+                (!rivals.is_empty()).then_some(((topic.id, id), rivals))
+            });
+        let mut logs: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+        for (partition, rivals) in contested.take(MAX_RECORDS_PER_USER_REQUEST) {
+            for node in rivals {
+                logs.entry(node).or_default().push(partition);
+            }
+        }
+        logs
+    }
+
+    /// The running replicas of an offline partition; empty unless only their logs can decide between them.
+    pub(crate) fn rivals(&self, state: &PartitionRegistration) -> Vec<NodeId> {
+        if state.leader.is_some() || state.elr.iter().any(|node| self.is_active(*node)) {
+            return Vec::new();
+        }
+        let running = state.replicas.iter().copied();
+        let running: Vec<_> = running.filter(|node| self.is_active(*node)).collect();
+        if running.len() > 1 {
+            running
+        } else {
+            Vec::new()
+        }
+    }
+}

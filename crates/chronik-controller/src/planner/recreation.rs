@@ -1,0 +1,92 @@
+//! Gives partitions that have lost all their replicas new, empty ones.
+//!
+//! Keeps I3: the leader epoch rises, and is marked as unclean.
+
+use chronik_types::NodeId;
+
+use super::{Index, Planner};
+use crate::image::TopicImage;
+use crate::intent::MoveCause;
+use crate::operation::{Move, Plan};
+use crate::record::{MetadataRecord, PartitionRegistration};
+
+impl Planner<'_> {
+    /// The plan and its records, for the partitions that `is_lost` selects. Each keeps its replication
+    /// factor as far as there are nodes for it.
+    pub(crate) fn recreate(
+        mut self,
+        is_lost: impl Fn(&TopicImage, &PartitionRegistration) -> bool,
+    ) -> (Plan, Vec<MetadataRecord>) {
+        let (mut moves, mut records) = (Vec::new(), Vec::new());
+        for index in 0..self.partitions.len() {
+            let partition = &self.partitions[index];
+            let (topic, id, state) = (
+                self.topics[partition.topic].0,
+                partition.id,
+                partition.state,
+            );
+            if !is_lost(topic, state) {
+                continue;
+            }
+            if let Err(reason) = self.place_anew(index) {
+                self.give_up(index, reason);
+                continue;
+            }
+            let replicas = self.partitions[index].replicas.clone();
+            records.push(MetadataRecord::PartitionChanged {
+                topic: topic.id,
+                partition: id,
+                registration: recreated(state, &replicas),
+            });
+            if self.image.planned_move(topic.id, id).is_some() {
+                records.push(MetadataRecord::MovePlanned {
+                    topic: topic.id,
+                    partition: id,
+                    planned: None,
+                });
+            }
+            moves.push(Move {
+                topic: topic.name.to_string(),
+                partition: id,
+                from: state.replicas.clone(),
+                to: replicas,
+                bytes: 0,
+            });
+        }
+        // Only its loads count: nothing is copied, so no move is queued.
+        let (plan, _) = self.finish(MoveCause::Reassign);
+        (Plan { moves, ..plan }, records)
+    }
+
+    fn place_anew(&mut self, index: Index) -> Result<(), String> {
+        let (factor, mut replicas) = (self.partitions[index].replicas.len(), Vec::new());
+        self.assign(index, Vec::new());
+        while replicas.len() < factor {
+            match self.best_target(index, None) {
+                Ok(node) => replicas.push(node),
+                Err(reason) if replicas.is_empty() => return Err(reason),
+                Err(_) => break,
+            }
+            self.assign(index, replicas.clone());
+        }
+        // Spreads the leaders.
+        let turns = index % replicas.len().max(1);
+        replicas.rotate_left(turns);
+        self.assign(index, replicas);
+        Ok(())
+    }
+}
+
+/// All new replicas are empty, so all are in sync.
+fn recreated(before: &PartitionRegistration, replicas: &[NodeId]) -> PartitionRegistration {
+    let leader_epoch = before.leader_epoch.next();
+    PartitionRegistration {
+        replicas: replicas.to_vec(),
+        isr: replicas.to_vec(),
+        leader: replicas.first().copied(),
+        leader_epoch,
+        partition_epoch: before.partition_epoch.next(),
+        unclean_epoch: Some(leader_epoch),
+        ..PartitionRegistration::default()
+    }
+}

@@ -1,0 +1,142 @@
+//! Collects where the replicas of offline partitions end, for an unclean election.
+//!
+//! ```text
+//! request:  version u8, list of (topic id, partition i32)
+//! response: version u8, list of log ends in the order of the request
+//! ```
+//! Nodes are asked only while all running nodes support level 6 of `chronik.version`.
+//! Absent: the choice among the replicas (`chronik-controller`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::codec::DecodeError;
+use chronik_controller::{LogEnd, LogEnds};
+use chronik_types::{ChronikVersion, Offset, PartitionId, TopicId};
+
+use super::Broker;
+use super::message_format::MessageFormat;
+use crate::peer::{Channel, PeerApiKey};
+
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a message about log ends",
+    version: 0,
+};
+/// The controller elects no leader for a partition of a node that takes longer.
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+
+impl Broker {
+    /// The ends of the running replicas of these offline partitions, or of all; `None` while an older
+    /// node runs.
+    pub(crate) async fn log_ends(
+        self: &Arc<Self>,
+        topics: Option<&[(String, Vec<PartitionId>)]>,
+    ) -> Option<LogEnds> {
+        self.wait_for_read_barrier().await;
+        let (image, clock) = (self.image(), &self.env.clock);
+        if image
+            .running_node_without(ChronikVersion::Maintenance)
+            .is_some()
+        {
+            return None;
+        }
+        let (mut ends, mut calls) = (LogEnds::new(), Vec::new());
+        for (node, logs) in image.logs_to_compare(topics) {
+            if node == self.config.node_id {
+                ends.extend(
+                    logs.iter()
+                        .map(|log| ((log.0, log.1, node), self.log_end(*log))),
+                );
+            } else if let Some(address) = self.peers.address(node) {
+                let (channel, key) = (Channel::Control, PeerApiKey::LogEnds);
+                let call = self
+                    .peers
+                    .call(node, &address, channel, key, encode_request(&logs));
+                calls.push((node, logs, call));
+            }
+        }
+        let deadline = clock.now() + RESPONSE_MAX;
+        for (node, logs, call) in calls {
+            let response = tokio::select! {
+                biased;
+                response = call => response.ok(),
+                () = clock.sleep_until(deadline) => None,
+            };
+            let reported = response.and_then(|bytes| decode_response(&bytes).ok());
+            let replicas = logs.into_iter().map(|(topic, id)| (topic, id, node));
+            ends.extend(replicas.zip(reported.unwrap_or_default()));
+        }
+        Some(ends)
+    }
+
+    /// Responds to another node.
+    pub(crate) fn serve_log_ends(&self, body: &[u8]) -> Result<Bytes, String> {
+        let logs = decode_request(body).map_err(|error| error.to_string())?;
+        let ends: Vec<_> = logs.into_iter().map(|log| self.log_end(log)).collect();
+        Ok(encode_response(&ends))
+    }
+
+    fn log_end(&self, (topic, partition): (TopicId, PartitionId)) -> LogEnd {
+        let log = self.replicas.logs().get(topic, partition);
+        let offset = log
+            .as_ref()
+            .map_or(Offset::ZERO, |log| log.offsets().log_end);
+        let written = log.as_ref().filter(|log| offset > log.offsets().log_start);
+        LogEnd {
+            is_usable: log.as_ref().is_none_or(|log| !log.is_offline()),
+            last_epoch: written.and_then(|log| log.epoch_at(Offset::new(offset.get() - 1))),
+            offset,
+        }
+    }
+}
+
+fn encode_request(logs: &[(TopicId, PartitionId)]) -> Bytes {
+    FORMAT.encode(|w| {
+        w.list(logs.iter(), |w, (topic, partition)| {
+            w.uuid(topic.get());
+            w.i32(partition.get());
+        });
+    })
+}
+
+fn decode_request(bytes: &[u8]) -> Result<Vec<(TopicId, PartitionId)>, DecodeError> {
+    FORMAT.decode(bytes, |r| {
+        r.list(|r| Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?))))
+    })
+}
+
+fn encode_response(ends: &[LogEnd]) -> Bytes {
+    FORMAT.encode(|w| w.list(ends.iter(), |w, end| end.write(w)))
+}
+
+fn decode_response(bytes: &[u8]) -> Result<Vec<LogEnd>, DecodeError> {
+    FORMAT.decode(bytes, |r| r.list(LogEnd::read))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{LeaderEpoch, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn stored_messages_of_version_0_are_read() {
+        let request = b"\0\0\0\0\x01aaaaaaaaaaaaaaaa\0\0\0\x02";
+        let log = (
+            TopicId::new(Uuid::from_bytes([b'a'; 16])),
+            PartitionId::new(2),
+        );
+        assert_eq!(decode_request(request), Ok(vec![log]));
+        assert_eq!(encode_request(&[log]), request[..]);
+
+        let response = b"\0\0\0\0\x01\x01\x01\0\0\0\x03\0\0\0\0\0\0\0\x09";
+        let end = LogEnd {
+            is_usable: true,
+            last_epoch: Some(LeaderEpoch::new(3)),
+            offset: Offset::new(9),
+        };
+        assert_eq!(decode_response(response), Ok(vec![end]));
+        assert_eq!(encode_response(&[end]), response[..]);
+    }
+}
