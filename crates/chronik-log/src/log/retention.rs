@@ -79,6 +79,25 @@ impl PartitionLog {
         Ok(retained)
     }
 
+    /// Closes the active segment of a compacted log once it has more than `bytes_max`, because compaction
+    /// skips it. Returns whether it did; the segment can then be compacted after a checkpoint.
+    pub fn roll_for_compaction(
+        self: &Arc<Self>,
+        now: Timestamp,
+        bytes_max: u64,
+    ) -> Result<bool, LogError> {
+        let mut state = self.lock();
+        let is_large = state.segments.back().is_some_and(|s| s.size > bytes_max);
+        if state.gate != Gate::Open || !state.config.cleanup_compact || !is_large {
+            return Ok(false);
+        }
+        let end = state.log_end;
+        self.roll(&mut state, end, now)?;
+        self.list_dirty(&mut state);
+        self.shared.cleaner.add_candidate(self.id(), self);
+        Ok(true)
+    }
+
     /// The records that [`Self::apply_retention`] will take next; `None` if they never go by
     /// themselves.
     #[must_use]

@@ -81,8 +81,9 @@ impl Broker {
         all.into_iter().map(BudgetUsage::critical).collect()
     }
 
-    fn connection_budgets(&self) -> [BudgetUsage; 3] {
+    fn connection_budgets(&self) -> [BudgetUsage; 4] {
         let (image, slots) = (self.image(), &self.budgets.connection_slots);
+        let pool = &self.budgets.connections;
         let max = self.in_force(&image).broker("max.connections");
         let max = max.and_then(|max| max.text.trim().parse().ok());
         let (open, sessions) = (
@@ -101,6 +102,10 @@ impl Broker {
             BudgetUsage::new(
                 ("fetch_sessions", sessions, self.config.fetch_sessions_max),
                 "raise max.incremental.fetch.session.cache.slots",
+            ),
+            BudgetUsage::new(
+                ("fetch_session_memory", pool.used(), pool.total()),
+                "raise chronik.memory.budget.bytes",
             ),
         ]
     }

@@ -1,16 +1,15 @@
-//! Finds out whether the data directory's device still completes writes.
+//! Finds out whether a directory's device still completes writes.
 //!
-//! The journal does not show that: it may be on another device, and an append that hangs in its segment
+//! The journal does not show that for the data directory: it may be on another device, and an append that hangs in its segment
 //! never reaches it. The time of a checkpoint does not show it either, because it grows with the data.
+//! Nor does the journal show it for its own device while it waits for a file instead of writing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::{File, OpenMode};
 use chronik_io::{Env, WaitCause, task};
-
-use super::data_dir::DataDir;
 
 const FILE_NAME: &str = "disk-probe";
 
@@ -18,22 +17,24 @@ const FILE_NAME: &str = "disk-probe";
 pub(crate) struct DiskProbe {
     env: Env,
     path: PathBuf,
+    cause: WaitCause,
     file: Option<Arc<dyn File>>,
 }
 
 impl DiskProbe {
-    pub(crate) fn new(env: &Env, data_dir: &DataDir) -> Self {
+    pub(crate) fn new(env: &Env, dir: &Path, cause: WaitCause) -> Self {
         Self {
             env: env.clone(),
-            path: data_dir.path.join(FILE_NAME),
+            path: dir.join(FILE_NAME),
+            cause,
             file: None,
         }
     }
 
-    /// Overwrites and syncs one byte, as a wait for [`WaitCause::DataDisk`]. A failure is no stall, and
+    /// Overwrites and syncs one byte, as a wait for its cause. A failure is no stall, and
     /// is left to the writes that need the disk.
     pub(crate) async fn probe(&mut self) {
-        let _waiting = self.env.waiting_for(WaitCause::DataDisk);
+        let _waiting = self.env.waiting_for(self.cause);
         if self.file.is_none() {
             let (disk, path) = (Arc::clone(&self.env.disk), self.path.clone());
             let opened = task::blocking(move || disk.open(&path, OpenMode::CreateOrOpen));

@@ -143,6 +143,16 @@ impl DiskSpace {
         })
     }
 
+    /// While the disk is full, the size above which an internal topic's segment is closed. The 100
+    /// partitions of the defaults then take less than half of the reserve.
+    pub(crate) fn active_segment_bytes_max(&self) -> Option<u64> {
+        if !self.is_full() {
+            return None;
+        }
+        let reserve = reserve_of(self.reserve, self.latest()?);
+        Some((reserve / 256).clamp(APPEND_BYTES_MIN, GIB / 256))
+    }
+
     fn refresh_if_old(&self, now: i64) {
         let asked = self.asked.load(Ordering::Relaxed);
         let age_max = match self.is_full() {

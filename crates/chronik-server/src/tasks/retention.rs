@@ -62,12 +62,16 @@ pub(crate) async fn run(node: &Broker) {
 async fn apply(node: &Broker, partition: &Partition) -> bool {
     // Without a trusted clock no record is too old; retention by size still applies.
     let now = node.env.clock.trusted_wall().unwrap_or_default();
+    let has_rolled = partition.roll_if_in_reserve().unwrap_or_else(|error| {
+        tracing::warn!(event = "segment_not_closed", log = %partition.name(), %error, "cannot roll the active segment; retrying later");
+        false
+    });
     match partition.apply_retention(now).await {
         Ok(retained) => {
             if retained.freed > 0 {
                 tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, "deleted old segments");
             }
-            retained.wants_checkpoint
+            retained.wants_checkpoint || has_rolled
         }
         Err(error) => {
             tracing::warn!(event = "retention_failed", topic = %partition.topic, partition = %partition.partition, %error, "cannot delete old segments");

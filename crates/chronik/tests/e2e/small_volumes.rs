@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::Connection;
-use chronik_protocol::{BatchBuilder, Codec};
+use chronik_protocol::{BatchBuilder, Codec, generated as m};
 use chronik_types::ErrorCode;
 
 use crate::filesystem::{Filesystem, MIB};
@@ -186,4 +186,61 @@ async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
         0
     );
     produce_when_freed(&connection, "other").await;
+}
+
+/// 80 kB of offsets for the 20 partitions of `t`.
+fn large_commit(group: usize) -> m::OffsetCommitRequest {
+    let partition = |partition_index| m::offset_commit_request::OffsetCommitRequestPartition {
+        partition_index,
+        committed_metadata: Some(".".repeat(4000).into()),
+        ..Default::default()
+    };
+    m::OffsetCommitRequest {
+        group_id: format!("group-{group}").into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![m::offset_commit_request::OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: (0..20).map(partition).collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// No segment reaches its normal size, so nothing would be compacted.
+#[tokio::test]
+async fn offset_commits_do_not_use_up_the_reserve_of_a_full_volume() {
+    let Some(disk) = Filesystem::tmpfs("offset commits on a full volume", 256 * MIB) else {
+        return;
+    };
+    let node = Node::start(&disk.data());
+    let connection = connect(&node).await;
+    node.run("topic create t --partitions 20", "");
+    let find = m::FindCoordinatorRequest {
+        coordinator_keys: vec!["any".into()],
+        ..Default::default()
+    };
+    connection.call(&find, 6).await.unwrap();
+    disk.fill_but(12 * MIB);
+    let commits = async {
+        for group in (0..8).cycle().take(160) {
+            // A refused batch has the node check its disk, as it does every 5 s by itself.
+            while produce(&connection, "t", batch_of(1)).await != Some((STORAGE_ERROR, -1))
+                || disk.space().0 < 6 * MIB
+            {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let request = large_commit(group);
+            loop {
+                let response = connection.call(&request, 9).await.unwrap();
+                match ErrorCode::from_code(response.topics[0].partitions[0].error_code) {
+                    Some(ErrorCode::None) => break,
+                    Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => {}
+                    code => panic!("{code:?}"),
+                }
+            }
+        }
+    };
+    let done = tokio::time::timeout(READ_MAX, commits).await;
+    done.expect("compaction keeps half of the reserve free");
 }

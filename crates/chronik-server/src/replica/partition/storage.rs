@@ -89,6 +89,18 @@ impl Partition {
         }
     }
 
+    /// Lets compaction reach an internal topic's newest records while the disk is full: such a topic
+    /// keeps growing into the reserve. Returns whether a checkpoint is needed for that.
+    pub(crate) fn roll_if_in_reserve(&self) -> Result<bool, LogError> {
+        let limit = self.replication.disk_space.active_segment_bytes_max();
+        match limit.filter(|_| self.topic.is_internal()) {
+            Some(bytes_max) => {
+                (self.log).roll_for_compaction(self.replication.clock.wall(), bytes_max)
+            }
+            None => Ok(false),
+        }
+    }
+
     /// Deletes committed segments that retention does not keep. A follower deletes only those below
     /// its log start offset, which the leader sets.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {

@@ -4,6 +4,7 @@
 //! so that other brokers take over. They do not wait for any other step of the lifecycle.
 //! Absent: sending them (`metadata/heartbeat_sender.rs`).
 
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_io::{WaitCause, task};
@@ -49,17 +50,23 @@ pub(super) async fn run(
 /// Runs for ever: once a second with the default session, while another broker could take over.
 async fn probe_disk(node: &Broker, sessions: &BrokerSessions) {
     let (clock, interval) = (&node.env.clock, sessions.timing().stall_max / 7);
-    let (mut probe, mut images) = (
-        DiskProbe::new(&node.env, &node.data_dir),
-        node.image.clone(),
-    );
+    let (env, mut images) = (&node.env, node.image.clone());
+    let mut data = DiskProbe::new(env, &node.data_dir.path, WaitCause::DataDisk);
+    let journal = Some(node.config.text("chronik.journal.dir")).filter(|dir| !dir.is_empty());
+    let mut journal =
+        journal.map(|dir| DiskProbe::new(env, Path::new(dir), WaitCause::JournalWrite));
     loop {
         let has_peer = images.wait_for(|image| has_others(image, node.config.node_id));
         if has_peer.await.is_err() {
             // The publisher is gone: the node is ending.
             std::future::pending::<()>().await;
         }
-        probe.probe().await;
+        data.probe().await;
+        // At other times the journal's own writes show a hang.
+        let is_blocked = env.waits.oldest(WaitCause::JournalSpace).is_some();
+        if let Some(journal) = journal.as_mut().filter(|_| is_blocked) {
+            journal.probe().await;
+        }
         clock.sleep_until(clock.now() + interval).await;
     }
 }
@@ -80,7 +87,10 @@ async fn check_health(
             awake_since = now;
         }
         sessions.note_running(now);
-        let probing = node.env.waits.oldest(WaitCause::DataDisk);
+        let causes = [WaitCause::DataDisk, WaitCause::JournalWrite].into_iter();
+        let probing = causes
+            .filter_map(|cause| node.env.waits.oldest(cause))
+            .min();
         let probing = probing.map(|since| now.since(since));
         let writing = node.replicas.logs().writing_for().max(probing);
         let writing = writing.map(|time| time.min(now.since(awake_since)));
