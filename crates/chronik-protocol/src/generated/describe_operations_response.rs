@@ -14,6 +14,8 @@ pub struct DescribeOperationsResponse {
     pub concurrent_moves_max: i32,
     pub nodes: Vec<OperatedNode>,
     pub moves: Vec<DescribedMove>,
+    /// v0+, tag 0
+    pub advice: Option<Str>,
 }
 
 impl Wire for DescribeOperationsResponse {
@@ -29,7 +31,10 @@ impl Wire for DescribeOperationsResponse {
         m.concurrent_moves_max = d.read()?;
         m.nodes = d.read()?;
         m.moves = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.advice),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -42,7 +47,10 @@ impl Wire for DescribeOperationsResponse {
         e.write(&self.concurrent_moves_max)?;
         e.write(&self.nodes)?;
         e.write(&self.moves)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if self.advice.is_some() {
+            e.tagged(tags, 0, &self.advice)?;
+        }
         Ok(())
     }
 }

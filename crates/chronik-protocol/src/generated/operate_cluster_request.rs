@@ -12,6 +12,8 @@ pub struct OperateClusterRequest {
     pub topics: Vec<OperatedTopic>,
     pub validate_only: bool,
     pub timeout_ms: i32,
+    /// v0+, tag 0
+    pub lost_nodes: Vec<i32>,
 }
 
 impl Default for OperateClusterRequest {
@@ -22,6 +24,7 @@ impl Default for OperateClusterRequest {
             topics: Vec::new(),
             validate_only: false,
             timeout_ms: 0,
+            lost_nodes: Vec::new(),
         }
     }
 }
@@ -37,7 +40,10 @@ impl Wire for OperateClusterRequest {
         m.topics = d.read()?;
         m.validate_only = d.read()?;
         m.timeout_ms = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.lost_nodes),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -48,7 +54,10 @@ impl Wire for OperateClusterRequest {
         e.write(&self.topics)?;
         e.write(&self.validate_only)?;
         e.write(&self.timeout_ms)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if !self.lost_nodes.is_empty() {
+            e.tagged(tags, 0, &self.lost_nodes)?;
+        }
         Ok(())
     }
 }
