@@ -106,7 +106,7 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 16] = [
+    const OWN: [Self; 17] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
