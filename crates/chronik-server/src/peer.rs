@@ -106,7 +106,7 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 17] = [
+    const OWN: [Self; 18] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
