@@ -15,6 +15,7 @@ mod format;
 mod given;
 mod group;
 mod health;
+mod kubernetes;
 mod load_test;
 mod log;
 pub mod log_filter;
@@ -119,6 +120,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(log::command())
         .subcommand(config::command())
         .subcommand(tls::command())
+        .subcommand(kubernetes::command())
         .subcommand(bench::command())
         .subcommand(verify::command())
         .subcommand(completions::command())
@@ -174,6 +176,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args, server),
         Some(("tls", args)) => tls::run(args),
+        Some(("kubernetes", args)) => kubernetes::run(args),
         Some(("bench", args)) => bench::run(args, server.version),
         Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args, command(server.version)),

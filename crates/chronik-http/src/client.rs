@@ -85,6 +85,20 @@ impl Client {
         self.limited(self.send(url, head, form))
     }
 
+    /// Sends a GET request with an `Authorization` header, and follows no redirect.
+    pub fn get_authorized<'a>(&'a self, url: &'a Url, authorization: &str) -> Call<'a> {
+        let head = head(Method::GET, url).header(header::AUTHORIZATION, authorization);
+        self.limited(self.send(url, head, String::new()))
+    }
+
+    /// Sends a JSON merge patch with an `Authorization` header, and follows no redirect.
+    pub fn merge_patch<'a>(&'a self, url: &'a Url, authorization: &str, json: String) -> Call<'a> {
+        let head = head(Method::PATCH, url)
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::CONTENT_TYPE, "application/merge-patch+json");
+        self.limited(self.send(url, head, json))
+    }
+
     fn limited<'a>(&self, call: Call<'a>) -> Call<'a> {
         let limit = self.timeout;
         Box::pin(async move {

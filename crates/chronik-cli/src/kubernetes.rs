@@ -1,0 +1,31 @@
+//! `chronik kubernetes`: the steps of the Helm chart for which another image would have a shell script.
+//!
+//! Absent: a controller that keeps running. Each command ends, and repeating it is safe.
+
+mod api;
+mod configure;
+mod grow_volumes;
+mod remove_nodes;
+
+use clap::{ArgMatches, Command};
+
+use super::{Outcome, cluster};
+
+pub(crate) fn command() -> Command {
+    Command::new("kubernetes")
+        .about("Steps that the Helm chart runs in its pods")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(configure::command())
+        .subcommand(grow_volumes::command())
+        .subcommand(remove_nodes::command())
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    match args.subcommand() {
+        Some(("configure", args)) => cluster::run(configure::run(args)),
+        Some(("grow-volumes", args)) => cluster::run(grow_volumes::run(args)),
+        Some(("remove-nodes", args)) => cluster::run(remove_nodes::run(args)),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}

@@ -1,0 +1,139 @@
+//! `chronik kubernetes configure`: adds what only the Kubernetes API knows to a pod's configuration.
+//!
+//! It runs in an init container, so the node itself has no token. A missing label or address is an
+//! error: a node without them would place replicas wrongly, or be unreachable from outside.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{ArgMatches, Command, value_parser};
+use serde_json::{Value, json};
+
+use super::api::{Api, address};
+use crate::load_test::{duration, failure, option, usage, value};
+use crate::output::note;
+use crate::{Failure, Outcome};
+
+const POLL: Duration = Duration::from_secs(1);
+
+pub(super) fn command() -> Command {
+    let file = |name, help| {
+        let option = option(name, "FILE", help).required(true);
+        option.value_parser(value_parser!(PathBuf))
+    };
+    Command::new("configure")
+        .about("Write a pod's configuration file, with its rack and its external address")
+        .args([
+            file("from", "The TOML file that all pods share, without tables"),
+            file("to", "The file to write"),
+            option("node", "NAME", "The Kubernetes node that runs the pod").requires("rack-label"),
+            option("rack-label", "LABEL", "The label of that node that becomes broker.rack")
+                .requires("node"),
+            option(
+                "service",
+                "NAME",
+                "The pod's own Service, of type LoadBalancer or NodePort; its address is advertised for the listener EXTERNAL",
+            )
+            .requires("advertise"),
+            option("advertise", "LISTENERS", "The other advertised listeners").requires("service"),
+            option("host", "HOST", "The external host [default: that of the load balancer]")
+                .requires("service"),
+            option("wait", "DURATION", "How long to wait for the load balancer's address")
+                .default_value("2m")
+                .value_parser(duration),
+        ])
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let api = Api::of_this_pod()?;
+    let text = |name: &str| args.get_one::<String>(name).map(String::as_str);
+    let mut settings = Vec::new();
+    if let Some((name, label)) = text("node").zip(text("rack-label")) {
+        let node = api.get(&format!("nodes/{name}")).await?;
+        let rack = node["metadata"]["labels"][label].as_str();
+        let rack = rack.filter(|rack| !rack.is_empty()).ok_or_else(|| {
+            failure(format!(
+                "the Kubernetes node {name} has no label {label}; add it, or change the chart's rack.label"
+            ))
+        })?;
+        settings.push(("broker.rack", rack.to_owned()));
+    }
+    if let Some((service, others)) = text("service").zip(text("advertise")) {
+        let external = wait_for_address(&api, service, text("host"), value(args, "wait")).await?;
+        let listeners = format!("{others},EXTERNAL://{external}");
+        settings.push(("advertised.listeners", listeners));
+    }
+    let (from, to): (PathBuf, PathBuf) = (value(args, "from"), value(args, "to"));
+    let mut config = std::fs::read(&from)
+        .map_err(|error| usage(format!("cannot read {}: {error}", from.display())))?;
+    config.push(b'\n');
+    for (name, setting) in settings {
+        // A JSON string is also a TOML string.
+        let line = format!("{} = {}", json!(name), json!(setting));
+        note(&line);
+        config.extend(line.bytes().chain([b'\n']));
+    }
+    std::fs::write(&to, config)
+        .map_err(|error| failure(format!("cannot write {}: {error}", to.display())))
+}
+
+async fn wait_for_address(
+    api: &Api,
+    name: &str,
+    host: Option<&str>,
+    limit: Duration,
+) -> Result<String, Failure> {
+    let (path, started) = (api.namespaced("services", name), Instant::now());
+    let mut is_first = true;
+    loop {
+        if let Some(address) = external_address(&api.get(&path).await?, host) {
+            return Ok(address);
+        }
+        if started.elapsed() >= limit {
+            return Err(failure(format!(
+                "the Service {name} has no external address; see `kubectl describe service {name}`, or set the chart's external.host"
+            )));
+        }
+        if std::mem::take(&mut is_first) {
+            note(&format!("waiting for the address of the Service {name}"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// `None` while the Service lacks a host or a port that is reachable from outside.
+fn external_address(service: &Value, host: Option<&str>) -> Option<String> {
+    let spec = &service["spec"];
+    let port = match spec["type"].as_str() {
+        Some("NodePort") => &spec["ports"][0]["nodePort"],
+        _ => &spec["ports"][0]["port"],
+    };
+    // A load balancer that has a name may change its IP addresses.
+    let ingress = &service["status"]["loadBalancer"]["ingress"][0];
+    let hosts = [host, ingress["hostname"].as_str(), ingress["ip"].as_str()];
+    let host = hosts.into_iter().flatten().find(|host| !host.is_empty())?;
+    Some(address(host, port.as_u64()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_external_address_is_the_given_host_or_else_that_of_the_load_balancer() {
+        let of = |kind: &str, ingress: Value, host| {
+            let service = json!({
+                "spec": { "type": kind, "ports": [{ "port": 9094, "nodePort": 31000 }] },
+                "status": { "loadBalancer": { "ingress": ingress } },
+            });
+            external_address(&service, host).unwrap_or_default()
+        };
+        let both = json!([{ "ip": "192.0.2.1", "hostname": "lb.example" }]);
+        assert_eq!(of("LoadBalancer", both.clone(), None), "lb.example:9094");
+        assert_eq!(of("LoadBalancer", both, Some("a")), "a:9094");
+        let ipv6 = json!([{ "ip": "2001:db8::1" }]);
+        assert_eq!(of("LoadBalancer", ipv6, None), "[2001:db8::1]:9094");
+        assert_eq!(of("LoadBalancer", Value::Null, None), "");
+        assert_eq!(of("NodePort", Value::Null, Some("a")), "a:31000");
+    }
+}

@@ -1,0 +1,48 @@
+//! `chronik kubernetes grow-volumes`: raises the size that `PersistentVolumeClaim`s request.
+//!
+//! A `StatefulSet` cannot do this, because its template for claims is immutable.
+//! Absent: waiting for the storage driver, whose progress is in the claim's events.
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use super::api::Api;
+use crate::Outcome;
+use crate::load_test::{failure, option, value};
+use crate::output::note;
+
+pub(super) fn command() -> Command {
+    Command::new("grow-volumes")
+        .about("Request a larger size for PersistentVolumeClaims in the pod's namespace")
+        .arg(option("size", "QUANTITY", "The new size, such as 50Gi").required(true))
+        .arg(
+            Arg::new("CLAIM")
+                .required(true)
+                .num_args(1..)
+                .help("The names of the claims"),
+        )
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let api = Api::of_this_pod()?;
+    let size: String = value(args, "size");
+    let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
+    let mut failed = Vec::new();
+    for claim in args.get_many::<String>("CLAIM").into_iter().flatten() {
+        let path = api.namespaced("persistentvolumeclaims", claim);
+        match api.patch(&path, &patch).await {
+            Ok(_) => note(&format!("{claim} requests {size}")),
+            Err(error) => {
+                note(&error.message);
+                failed.push(claim.as_str());
+            }
+        }
+    }
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(failure(format!(
+            "cannot grow {}; a claim must be bound, and its StorageClass must have allowVolumeExpansion",
+            failed.join(", ")
+        ))),
+    }
+}

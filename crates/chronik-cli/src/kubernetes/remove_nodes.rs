@@ -1,0 +1,105 @@
+//! `chronik kubernetes remove-nodes`: removes the nodes whose pods a scale-down is about to delete.
+//!
+//! Unlike `cluster remove-node`, it skips a node that is not a member, such as one whose pod never
+//! started, and it checks the replication factors against all removals before it begins the first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{Operation, ReplicatedTopic};
+use chronik_types::{CollectBTree, NodeId};
+use clap::{Arg, ArgMatches, Command, value_parser};
+
+use crate::Outcome;
+use crate::cluster::operate::{self, Mode};
+use crate::cluster::{self, explain};
+use crate::load_test::failure;
+use crate::output::note;
+
+/// The most topics that a refusal names.
+const NAMED_MAX: usize = 5;
+
+pub(super) fn command() -> Command {
+    Command::new("remove-nodes")
+        .about("Remove those of the nodes that are members, one at a time, before a scale-down")
+        .arg(
+            Arg::new("NODE")
+                .required(true)
+                .num_args(1..)
+                .value_parser(value_parser!(i32).range(0..))
+                .help("The IDs of the nodes"),
+        )
+        .arg(cluster::bootstrap())
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let ids = args.get_many::<i32>("NODE").into_iter().flatten();
+    let named: BTreeSet<NodeId> = ids.copied().map(NodeId::new).collect_btree();
+    let client = cluster::connect(args).await?;
+    let members = client.describe_operations(false).await.map_err(explain)?;
+    let (leaving, remaining): (Vec<NodeId>, Vec<NodeId>) =
+        members.nodes.keys().partition(|id| named.contains(*id));
+    for id in named.iter().filter(|id| !leaving.contains(id)) {
+        note(&format!("node {id} is not a member"));
+    }
+    if !leaving.is_empty() {
+        let topics = client.describe_replicas(None).await.map_err(explain)?;
+        check_replication_factors(&topics, remaining.len()).map_err(failure)?;
+    }
+    for id in leaving.into_iter().rev() {
+        operate::run(&client, &Operation::RemoveNode(id), Mode::Wait(None), false).await?;
+    }
+    Ok(())
+}
+
+/// Internal topics follow the size of the cluster by themselves.
+fn check_replication_factors(
+    topics: &BTreeMap<String, ReplicatedTopic>,
+    remaining: usize,
+) -> Result<(), String> {
+    let too_wide = topics.iter().filter(|(_, topic)| {
+        let mut partitions = topic.partitions.values();
+        !topic.internal && partitions.any(|partition| partition.replicas.len() > remaining)
+    });
+    let names: Vec<&str> = too_wide.map(|(name, _)| name.as_str()).collect();
+    let listed = match names.split_at_checked(NAMED_MAX) {
+        _ if names.is_empty() => return Ok(()),
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    };
+    Err(format!(
+        "no node was removed: {remaining} would remain, and these topics have more replicas: {listed}. \
+         Lower their replication factor with `chronik topic alter TOPIC --replication-factor {remaining} --wait`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_client::ReplicatedPartition;
+    use chronik_types::PartitionId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_users_topic_with_more_replicas_than_remaining_nodes_is_refused() {
+        let topic = |name: &str, internal, replicas| {
+            let partition = ReplicatedPartition {
+                replicas: (0..replicas).map(NodeId::new).collect(),
+                ..ReplicatedPartition::default()
+            };
+            let partitions = BTreeMap::from([(PartitionId::new(0), partition)]);
+            let topic = ReplicatedTopic {
+                internal,
+                partitions,
+            };
+            (name.to_owned(), topic)
+        };
+        let topics = BTreeMap::from([
+            topic("__consumer_offsets", true, 3),
+            topic("narrow", false, 1),
+            topic("orders", false, 2),
+        ]);
+        assert_eq!(check_replication_factors(&topics, 2), Ok(()));
+        let refusal = check_replication_factors(&topics, 1).unwrap_err();
+        assert!(refusal.contains("more replicas: orders. "), "{refusal}");
+    }
+}
