@@ -71,8 +71,14 @@ class Packages(Case):
             self.addCleanup(run, "umount", "--lazy", f"/{name}")
         self.assertIn("systemctl enable --now chronik", run("dpkg", "--no-triggers", "--install", artifact("*.deb")))
         path = Path("/usr/lib/systemd/system/chronik.service")
-        run("systemd-analyze", "verify", "--man=no", path)
+        # A key in the wrong section is only a warning.
+        verified = subprocess.run(["systemd-analyze", "verify", "--man=no", path], capture_output=True, text=True)
+        self.assertEqual((verified.returncode, path.name in verified.stderr), (0, False), verified.stderr)
         unit = dict(line.split("=", 1) for line in path.read_text().splitlines() if "=" in line)
+        self.assertEqual((unit["StartLimitIntervalSec"], unit["RestartSec"]), ("0", "2s"))
+        # Without a limit on starts, only the exit code keeps a wrong configuration from being tried forever.
+        wrong = subprocess.run([*shlex.split(unit["ExecStart"]), "--set", "num.partitions=x"], capture_output=True)
+        self.assertIn(str(wrong.returncode), unit["RestartPreventExitStatus"].split())
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind("\0chronik-notify")
             manager.settimeout(TIMEOUT)
