@@ -1,5 +1,5 @@
-# Builds and tests the packages on each architecture. A tag vVERSION also drafts a release with them and with
-# the symbols of their stripped binary.
+# Builds and tests the packages on each architecture. A tag vVERSION also publishes the image and the chart in this
+# repository's container registry, and drafts a release with the packages, the symbols and the compose files.
 name: release
 
 on:
@@ -44,6 +44,9 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
+    env:
+      REGISTRY: ghcr.io
     steps:
       - uses: actions/checkout@v4
         with:
@@ -52,7 +55,27 @@ jobs:
         with:
           path: dist
           merge-multiple: true
-      - run: helm package deploy/helm/chronik --destination dist
+      - name: Log in to the registry
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+      - name: Name the image after the repository, in the chart and the compose files
+        run: |
+          image="$REGISTRY/${GITHUB_REPOSITORY,,}"
+          echo "IMAGE=$image" >>"$GITHUB_ENV"
+          sed -i "s|localhost/chronik|$image|" deploy/helm/chronik/values.yaml deploy/compose/*.yaml
+          helm package deploy/helm/chronik --destination dist
+          for file in deploy/compose/*.yaml; do cp "$file" "dist/chronik-compose-${file##*/}"; done
+      - name: Publish the image for all architectures, and the chart
+        run: |
+          version="${GITHUB_REF_NAME#v}"
+          test -f "dist/chronik-$version.tgz"
+          buildah manifest create chronik
+          for archive in dist/*.oci.tar; do buildah manifest add chronik "oci-archive:$archive"; done
+          buildah manifest push --all chronik "docker://$IMAGE:$version"
+          helm push "dist/chronik-$version.tgz" "oci://$IMAGE/charts"
       - run: sha256sum chronik* >SHA256SUMS
         working-directory: dist
       - name: Draft the release

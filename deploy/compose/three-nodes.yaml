@@ -1,5 +1,5 @@
 # Three nodes without client authentication:
-#   echo "CHRONIK_CLUSTER_SECRET=$(head -c 24 /dev/urandom | base64)" >.env
+#   (umask 077 && echo "CHRONIK_CLUSTER_SECRET=$(head -c 24 /dev/urandom | base64)" >.env)
 #   docker compose -f three-nodes.yaml up --wait
 # Clients on the host use localhost:9092 to 9094, and other services of this project chronik-1:9092.
 name: chronik-cluster

@@ -35,8 +35,11 @@ class Container:
     env: dict[str, str] = field(default_factory=dict)
     # Host directories by their path in the container.
     mounts: dict[str, Path] = field(default_factory=dict)
+    # Empty for the network of the test itself.
     namespace: str = ""
     address: str = ""
+    # UID:GID; by default those of the image.
+    user: str = ""
 
 
 class Engine:
@@ -46,6 +49,7 @@ class Engine:
         self.root = case.dir / "root"
         self.config = unpack_image(case.dir / "oci", self.root)
         self.names: dict[str, str] = {}
+        self.hosts = itertools.count(1)
         (self.root / "etc/resolv.conf").write_text(f"nameserver {GATEWAY}\n")
         (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         (self.root / "proc").mkdir()
@@ -75,19 +79,19 @@ class Engine:
         header = struct.pack("!HHHHH", 0x8180 if address else 0x8183, 1, bool(record), 0, 0)
         server.sendto(query[:2] + header + query[12 : end + 5] + record, peer)
 
-    def volume(self, name: str, files: dict[str, str] | None = None) -> Path:
-        """A directory of the image's user, which keeps its content across restarts."""
+    def volume(self, name: str, files: dict[str, str] | None = None, owner: str = "") -> Path:
+        """A directory of the owner or of the image's user, which keeps its content across restarts."""
         path = self.case.dir / "volumes" / name
         path.mkdir(parents=True, exist_ok=True)
         for file, text in (files or {}).items():
             (path / file).write_text(text)
-        run("chown", "-R", self.config["User"], path)
+        run("chown", "-R", owner or self.config["User"], path)
         return path
 
     def attach(self, container: Container, name: str | None = None) -> None:
         """Gives the container a new network namespace and a new address."""
         number = next(NUMBERS)
-        container.namespace, container.address = f"c{number}", str(GATEWAY + number)
+        container.namespace, container.address = f"c{number}", str(GATEWAY + next(self.hosts))
         inside = ["ip", "-n", container.namespace]
         run("ip", "netns", "add", container.namespace)
         run("ip", "link", "add", f"v{number}", "type", "veth", "peer", "eth0", "netns", container.namespace)
@@ -106,13 +110,13 @@ class Engine:
             "root": str(self.root),
             "hostname": container.hostname,
             "mounts": {path: str(source) for path, source in container.mounts.items()},
-            "user": self.config["User"],
+            "user": container.user or self.config["User"],
             "cwd": self.config["WorkingDir"],
             "argv": argv or self.config["Entrypoint"] + (container.args or self.config["Cmd"]),
             "env": env,
         }
-        namespaces = ["ip", "netns", "exec", container.namespace, "unshare", "--mount", "--uts"]
-        return [*namespaces, sys.executable, "-B", __file__, json.dumps(spec)]
+        network = ["ip", "netns", "exec", container.namespace] if container.namespace else []
+        return [*network, "unshare", "--mount", "--uts", sys.executable, "-B", __file__, json.dumps(spec)]
 
     def start(self, container: Container) -> "subprocess.Popen[str]":
         with (self.case.dir.parent / f"deploy-{container.hostname}.log").open("w") as log:

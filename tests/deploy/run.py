@@ -6,13 +6,30 @@ the documented ports and paths, change nothing on the machine, and leave no proc
 
 import argparse
 import os
+import shutil
 import subprocess
 import sys
 import unittest
 
 import support
 
-MODULES = ["test_packages", "test_compose", "test_chart", "test_monitoring"]
+MODULES = ["test_packages", "test_compose", "test_chart", "test_kubernetes", "test_monitoring", "test_release"]
+PINS = support.ROOT / "tests/deploy/conda-packages.txt"
+TOOLS = support.ROOT / "target/tools/deploy"
+
+
+def install_tools() -> None:
+    """Installs the pinned programs below target/, unless they are there."""
+    stamp = TOOLS / PINS.name
+    if stamp.exists() and stamp.read_text() == PINS.read_text():
+        return
+    if not shutil.which("micromamba"):
+        print("micromamba is not installed, so the tests use the programs on PATH")
+        return
+    shutil.rmtree(TOOLS, ignore_errors=True)
+    create = ["micromamba", "create", "--yes", "--quiet", "--root-prefix", TOOLS.with_name("mamba"), "--prefix", TOOLS]
+    support.run(*create, "--override-channels", "--channel", "conda-forge", "--file", PINS, timeout=900)
+    shutil.copy(PINS, stamp)
 
 
 def run_tests(names: list[str]) -> bool:
@@ -31,11 +48,13 @@ def main() -> int:
     parser.add_argument("names", nargs="*", default=MODULES, help="modules, classes or tests")
     parser.add_argument("--static", action="store_true", help="fail unless the packaged binary is static")
     parser.add_argument("--cargo-install", action="store_true", help="also test `cargo install` of the last commit")
+    parser.add_argument("--install-tools", action="store_true", help=f"first install {PINS.name} with micromamba")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.isolated:
         # No proxy is reachable from here.
-        os.environ["no_proxy"] = "*"
+        os.environ["no_proxy"] = os.environ["NO_PROXY"] = "*"
+        os.environ["PATH"] = f"{TOOLS / 'bin'}:{os.environ['PATH']}"
         support.run("ip", "link", "set", "lo", "up")
         # For `ip netns`; it also hides the machine's systemd from the package's scripts.
         support.run("mount", "-t", "tmpfs", "none", "/run")
@@ -44,6 +63,8 @@ def main() -> int:
     if os.geteuid() != 0:
         print("skipped suite deploy: it needs root")
         return 0 if is_installable and not support.IN_CI else 1
+    if args.install_tools:
+        install_tools()
     namespaces = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
     code = subprocess.call([*namespaces, sys.executable, "-B", __file__, "--isolated", *sys.argv[1:]])
     return code if is_installable else 1

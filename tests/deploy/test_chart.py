@@ -1,37 +1,129 @@
-"""The Helm chart: pods start with the rendered arguments, variables, files and probes, and restart one by one."""
+"""The Helm chart without an API server: values arrive as typed, and rendered pods start and restart one by one."""
 
 import base64
 import json
-import re
-import ssl
 import subprocess
-import urllib.request
+import tomllib
 from functools import partial
-from pathlib import Path
 from typing import Any
 
+import pods
 from engine import Container, Engine
-from support import ROOT, Case, run, until, version
+from helm import CHART, Helm, certificates
+from support import Case, run, until, version
 
-CHART = ROOT / "deploy/helm/chronik"
 DOMAIN = "log-chronik-headless.prod.svc.cluster.local"
-# A chart that makes helm convert its own output to JSON.
-TO_JSON = """{{- $items := list }}
-{{- range splitList "\\n---\\n" (.Files.Get "rendered.yaml") }}{{ $items = append $items (fromYaml .) }}{{ end }}
-{{ toJson (dict "items" $items) }}"""
+
+
+class Values(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.helm = Helm(self)
+
+    def settings(self, *args: str, values: str = "") -> dict[str, Any]:
+        """The rendered settings, once a node has accepted them."""
+        (text,) = (item["data"]["chronik.toml"] for item in self.helm.render(*args, values=values, kind="ConfigMap"))
+        file = self.dir / "chronik.toml"
+        file.write_text(text)
+        if not (self.dir / "local").exists():
+            self.unpack_tarball()
+        flags = ["--node-id-from-hostname=false", "--node-id=0", "--set=chronik.cluster.secret=a secret of the test"]
+        run(self.dir / "local/bin/chronik", "config", "check", file, *flags)
+        return tomllib.loads(text)
+
+    def test_settings_from_the_command_line_arrive_as_typed(self) -> None:
+        expected = {
+            "num.partitions=6": 6,
+            "log.retention.ms=604800000": 604800000,
+            "log.retention.bytes=9007199254740993": 9007199254740993,
+            "log.cleaner.min.cleanable.ratio=0.3": "0.3",
+            "auto.create.topics.enable=false": False,
+            "broker.rack=007": "007",
+            "chronik.console.hosts={a.example,7}": ["a.example", "7"],
+            "super.users={User:a,User:b}": "User:a;User:b",
+        }
+        flags = [f"--set=config.{pair}" for pair in expected]
+        settings = self.settings(*flags, values="config: {num.partitions: 3}")
+        self.assertEqual({pair: settings[pair.partition("=")[0]] for pair in expected}, expected)
+
+    def test_settings_from_a_file_arrive_as_typed(self) -> None:
+        values = """
+            topics: [2024, orders: 6, "audit:1:3"]
+            config:
+              log:
+                retention.bytes: 107374182400
+                cleaner: {max.compaction.lag.ms: 9223372036854775807, min.cleanable.ratio: 0.25}
+              log.retention.ms: -1
+              message.max.bytes: null
+              chronik.console.mode: off
+              broker.rack: 'a "b" <c> \\ é'
+              max.connections.per.ip.overrides: {10.0.0.1: 1000000}
+        """
+        expected = {
+            "chronik.create.topics": "2024,orders:6,audit:1:3",
+            "log.retention.bytes": 107374182400,
+            "log.cleaner.max.compaction.lag.ms": 2**63 - 1,
+            "log.cleaner.min.cleanable.ratio": 0.25,
+            "log.retention.ms": -1,
+            "message.max.bytes": None,
+            "chronik.console.mode": "off",
+            "broker.rack": 'a "b" <c> \\ é',
+            "max.connections.per.ip.overrides": ["10.0.0.1:1000000"],
+        }
+        settings = self.settings(values=values)
+        self.assertEqual({name: settings.get(name) for name in expected}, expected)
+
+    def test_numbers_and_maps_become_strings_where_kubernetes_needs_them(self) -> None:
+        values = """
+            image: {tag: 20270101}
+            persistence: {size: 21474836480}
+            affinity: {nodeAffinity: {terms: [{weight: 1, key: 2, values: [true, 30000000]}]}}
+        """
+        (rendered,) = self.helm.render("--set=extraEnv.RUST_BACKTRACE=1", values=values, kind="StatefulSet")
+        pod, (claim,) = rendered["spec"]["template"]["spec"], rendered["spec"]["volumeClaimTemplates"]
+        self.assertEqual(pod["containers"][0]["image"], "localhost/chronik:20270101")
+        self.assertIn({"name": "RUST_BACKTRACE", "value": "1"}, pod["containers"][0]["env"])
+        term = {"weight": 1, "key": "2", "values": ["true", "30000000"]}
+        self.assertEqual(pod["affinity"], {"nodeAffinity": {"terms": [term]}})
+        self.assertEqual(claim["spec"]["resources"]["requests"]["storage"], "21474836480")
+
+    def test_a_likely_mistake_is_refused_with_its_remedy(self) -> None:
+        for values, remedy in {
+            "external: {enabled: true}": "set auth.existingSecret",
+            "external: {enabled: true, allowWithoutAuth: true, type: Ingress}": "LoadBalancer or NodePort",
+            "{serviceMonitor: {enabled: true}, auth: {existingSecret: a}}": "set serviceMonitor.user",
+            "{rack: {enabled: true}, config: {broker.rack: a}}": "remove one of them",
+            "auth: {users: [name: a]}": "needs auth.existingSecret",
+            "persistence: {size: 20GB}": "as 20Gi",
+            "persistence: {size: 1Gi, initialSize: 2G}": "cannot shrink",
+            "config: {ssl.key.password: 12345678901234567890}": "put it in quotes",
+            "replicas: three": "whole number",
+        }.items():
+            with self.subTest(values), self.assertRaisesRegex(AssertionError, remedy):
+                self.helm.render(values=values)
+
+    def test_openshift_assigns_the_user_of_every_pod(self) -> None:
+        values = "{auth: {existingSecret: a, users: [name: b]}, persistence: {size: 2Gi, initialSize: 1Gi}}"
+        detected = "--api-versions=security.openshift.io/v1"
+        for flags, has_user in [
+            ([], True),
+            ([detected], False),
+            (["--set=openShift=true"], False),
+            ([detected, "--set=openShift=false"], True),
+        ]:
+            items = [item for item in self.helm.render(*flags, values=values) if "template" in item.get("spec", {})]
+            self.assertEqual(sorted(item["kind"] for item in items), ["Job", "Job", "StatefulSet"])
+            for item in items:
+                context = item["spec"]["template"]["spec"]["securityContext"]
+                self.assertEqual({name in context for name in ["runAsUser", "runAsGroup", "fsGroup"]}, {has_user})
+                self.assertTrue(context["runAsNonRoot"])
 
 
 class Chart(Case):
     def install(self, values: dict[str, Any]) -> None:
-        self.needs("helm")
-        file, converter = self.dir / "values.json", self.dir / "converter"
-        file.write_text(json.dumps(values))
-        run("helm", "lint", "--strict", CHART, "-f", file)
-        (converter / "templates").mkdir(parents=True)
-        (converter / "Chart.yaml").write_text("{apiVersion: v2, name: converter, version: 1.0.0}")
-        (converter / "templates/items.yaml").write_text(TO_JSON)
-        (converter / "rendered.yaml").write_text(run("helm", "template", "log", CHART, "-n", "prod", "-f", file))
-        items = json.loads(run("helm", "template", converter).strip().splitlines()[-1])["items"]
+        helm = Helm(self)
+        helm.run("lint", "--strict", CHART, values=json.dumps(values))
+        items = helm.render(values=json.dumps(values))
         self.objects = {item["kind"]: item for item in items}
         self.files = {item["metadata"]["name"]: item["data"] for item in items if item["kind"] == "ConfigMap"}
         for secret in (item for item in items if item["kind"] == "Secret"):
@@ -53,26 +145,8 @@ class Chart(Case):
         self.running: dict[int, tuple[Container, subprocess.Popen[str]]] = {}
 
     def container(self, name: str, pod: dict[str, Any], spec: dict[str, Any]) -> Container:
-        """Resolves variables and volumes as the kubelet does."""
-        env: dict[str, str] = {}
-        for variable in spec.get("env", []):
-            source = variable.get("valueFrom", {})
-            if reference := source.get("secretKeyRef"):
-                env[variable["name"]] = self.files[reference["name"]][reference["key"]]
-            elif source:
-                env[variable["name"]] = {"metadata.name": name}[source["fieldRef"]["fieldPath"]]
-            else:
-                env[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], variable["value"])
-        volumes: dict[str, dict[str, str]] = {"data": {}}
-        for volume in pod["volumes"]:
-            source = volume.get("secret") or volume["configMap"]
-            files = self.files[source.get("secretName") or source["name"]]
-            volumes[volume["name"]] = {item["path"]: files[item["key"]] for item in source.get("items", [])} or files
-        mounts = {
-            mount["mountPath"]: self.engine.volume(f"{name}-{mount['name']}", volumes[mount["name"]])
-            for mount in spec["volumeMounts"]
-        }
-        container = Container(name, spec["args"], env, mounts)
+        pod = {"metadata": {"name": name}, "spec": pod | {"volumes": [*pod["volumes"], {"name": "data"}]}}
+        container = pods.container(self.engine, pod, spec, lambda _, name: self.files[name])
         self.engine.attach(container, f"{name}.{DOMAIN}")
         return container
 
@@ -85,21 +159,14 @@ class Chart(Case):
                 until(f"the {probe} of pod {ordinal} succeeds", partial(self.probe, ordinal, probe))
 
     def probe(self, ordinal: int, name: str) -> bool:
-        (container, process), get = self.running[ordinal], self.node[name]["httpGet"]
+        container, process = self.running[ordinal]
         self.assertIsNone(process.poll(), f"pod {ordinal} exited; see target/deploy-{container.hostname}.log")
-        (port,) = (port["containerPort"] for port in self.node["ports"] if port["name"] == get["port"])
-        # The kubelet does not verify certificates either.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        url = f"{get['scheme'].lower()}://{container.address}:{port}{get['path']}"
-        try:
-            urllib.request.urlopen(url, timeout=10, context=context).close()
-        except OSError:
-            return False
-        return True
+        return pods.probe(container, self.node, name)
 
-    def test_one_pod_with_the_defaults_stores_a_record(self) -> None:
-        self.install({"replicas": 1, "config": {"num.partitions": 2, "log.retention.ms": 86400000}})
+    def test_one_pod_stores_a_record_as_a_user_that_the_image_does_not_know(self) -> None:
+        config = {"num.partitions": 2, "log.retention.ms": 86400000}
+        assigned = {"runAsUser": 1000650000, "runAsGroup": 0}
+        self.install({"replicas": 1, "config": config, "openShift": True, "podSecurityContext": assigned})
         self.assertNotIn("lifecycle", self.node)
         self.start(0)
         container, _ = self.running[0]
@@ -112,7 +179,7 @@ class Chart(Case):
         self.install(
             {"replicas": 4, "topics": ["orders:2", "wide:1:4"], "tls": {"existingSecret": "tls"}, "auth": auth}
         )
-        self.files["tls"] = self.certificates()
+        self.files["tls"] = certificates(self.engine, f"*.{DOMAIN}")
         self.files["passwords"] = {"admin": "the admin's password", "billing": "another password"}
         self.start(0, 1, 2)
         job = self.objects["Job"]["spec"]["template"]["spec"]
@@ -140,15 +207,3 @@ class Chart(Case):
         chronik("admin", "cluster", "status", "--wait-healthy", "1m", "--nodes", "4")
         consumed = chronik("billing", "consume", "orders", "-g", "billing", "--from-beginning", "-e")
         self.assertEqual(sorted(consumed.split()), ["0", "1", "2", "3"])
-
-    def certificates(self) -> dict[str, str]:
-        """The keys of a Secret as cert-manager writes it."""
-        pki: Path = self.dir / "pki"
-        run(self.engine.root / "usr/bin/chronik", "tls", "init", "--dir", pki, "--host", f"*.{DOMAIN}")
-        pem = next(pki.glob("node-*.pem")).read_text()
-        blocks = re.findall(r"(?s)-----BEGIN .*?-----END [^-]*-----\n", pem)
-        return {
-            "ca.crt": (pki / "ca.pem").read_text(),
-            "tls.crt": "".join(block for block in blocks if "BEGIN CERTIFICATE" in block),
-            "tls.key": "".join(block for block in blocks if "PRIVATE KEY" in block),
-        }

@@ -1,4 +1,4 @@
-"""A real Prometheus scrapes a node, and evaluates the alert rules and the dashboard. Also the release workflow."""
+"""A real Prometheus scrapes a node, and evaluates the alert rules and the dashboard."""
 
 import json
 import subprocess
@@ -64,7 +64,3 @@ class Monitoring(Case):
         self.assertEqual(alerts(), set())
         self.stop(node)
         until("the node is reported as down", lambda: alerts() == {"ChronikNodeDown"})
-
-    def test_the_release_workflow_passes_actionlint(self) -> None:
-        self.needs("actionlint")
-        run("actionlint", ROOT / ".github/workflows/release.yml", cwd=ROOT)

@@ -70,7 +70,8 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
 pub(crate) fn run_stage(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build(), log, deadline)?;
     package(None)?;
-    run_logged(&mut check(&["--static", "--cargo-install"]), log, deadline)
+    let flags = ["--static", "--cargo-install", "--install-tools"];
+    run_logged(&mut check(&flags), log, deadline)
 }
 
 /// The flag reaches only the last crate, so all others are shared with `cargo build --release`.

@@ -1,18 +1,20 @@
 image:
-  # No image is published: push the archive of `cargo xtask dist` to your registry, and name it here.
+  # The chart of a release names the published image. In the source tree, this is the image of `cargo xtask dist`.
   repository: localhost/chronik
   # Default: the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Pod N is node N. Before lowering this, run `chronik cluster remove-node N --wait` for each pod that goes.
+# Pod N is node N. `helm upgrade` with a lower number removes the nodes from the cluster first, or fails.
+# 0 stops all pods and removes nothing.
 replicas: 3
 # The first pods form the metadata quorum, and further pods join as brokers. Set it before the first install.
 voters: 3
 clusterDomain: cluster.local
 
-# Node settings by name, such as `num.partitions: 6`. A change restarts the pods one by one.
+# Node settings by name, such as `num.partitions: 6` or `--set config.num.partitions=6`. A change restarts the pods
+# one by one.
 config: {}
 # Topics to create at start, as NAME[:PARTITIONS[:REPLICAS]].
 topics: []
@@ -36,11 +38,51 @@ auth:
   #       - [--consumer, --topic, orders, --group, billing]
   users: []
 
+# Access from outside Kubernetes, through one Service per pod.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The host that a pod advertises, such as $(POD_NAME).kafka.example.com. Default: the address of its load balancer,
+  # or for NodePort the IP address of its Kubernetes node.
+  host: ""
+  # The port of the load balancers.
+  port: 9094
+  # Pod N gets this node port plus N. Default: Kubernetes chooses.
+  firstNodePort: 0
+  # For each Service. $(POD_NAME) in a value is replaced.
+  annotations: {}
+  loadBalancerSourceRanges: []
+  # Local keeps the clients' IP addresses, for ACLs and connection limits.
+  externalTrafficPolicy: Cluster
+  # Without auth.existingSecret, every client that reaches the Services may do everything.
+  allowWithoutAuth: false
+
+# Sets broker.rack to a label of the pod's Kubernetes node. It creates a ClusterRole that may read nodes.
+rack:
+  enabled: false
+  label: topology.kubernetes.io/zone
+
+# For the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
+  # With auth: the key in auth.existingSecret of the user as which Prometheus logs in. The chart creates the user.
+  user: ""
+
 persistence:
+  # Raising it starts a Job that grows the claims. Their StorageClass needs allowVolumeExpansion.
   size: 20Gi
   storageClass: ""
+  # With false, there is neither that Job nor its Role, and you grow the claims.
+  growClaims: true
+  # Only for tools that render the chart and cannot read the cluster: when you raise size, put the size of the first
+  # install here.
+  initialSize: ""
 
-# A node sizes its memory budget by the container's limit.
+# A node sizes its memory budget by the container's limit. A ResourceQuota on limits.cpu needs that limit too.
 resources:
   requests:
     cpu: 500m
@@ -48,12 +90,29 @@ resources:
   limits:
     memory: 1Gi
 
+# For each container of the chart's Jobs.
+jobResources:
+  requests:
+    cpu: 50m
+    memory: 64Mi
+  limits:
+    cpu: 500m
+    memory: 256Mi
+
+# With true, the pods name no user or group, so that OpenShift assigns them. Default: detected.
+openShift: auto
+# Fields that replace those of the chart in each pod's securityContext.
+podSecurityContext: {}
+
 # How long a terminating pod waits until it can stop without interrupting the service.
 preStopWaitSeconds: 60
 
+# Items as in a container's `env`, or a map of names to values.
 extraEnv: []
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 # Default: prefer one pod per Kubernetes node.
 affinity: {}
+# Default: with rack.enabled, prefer an even spread over the racks.
+topologySpreadConstraints: []

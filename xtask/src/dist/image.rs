@@ -38,7 +38,7 @@ pub(super) fn build(release: &Release, name: &str) -> Result<String, String> {
     let manifest =
         json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
     let mut manifest = add_json(&manifest, MANIFEST)?;
-    // With `localhost`, no engine looks for the image in a public registry.
+    // With `localhost`, no engine looks for the image in a public registry. The release workflow renames it.
     let tag = format!("localhost/chronik:{}", release.version);
     manifest["platform"] = json!({ "os": "linux", "architecture": release.arch });
     manifest["annotations"] = json!({

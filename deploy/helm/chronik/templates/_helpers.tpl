@@ -1,3 +1,8 @@
+{{- /*
+`helm upgrade --reuse-values` renders with the defaults of the installed chart. So every value that a later chart added
+may be missing, and has its default in a template as well as in values.yaml.
+*/}}
+
 {{/* Short enough for the suffixes of Services and of a StatefulSet's revision label. */}}
 {{- define "chronik.name" -}}
 {{- ternary .Release.Name (printf "%s-chronik" .Release.Name) (contains "chronik" .Release.Name) | trunc 50 | trimSuffix "-" -}}
@@ -13,7 +18,7 @@
 {{- end }}
 
 {{- define "chronik.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.repository }}:{{ include "chronik.text" .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
 {{- define "chronik.labels" -}}
@@ -26,21 +31,70 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: node
 {{- end }}
 
-{{/* The fields that the nodes' pods and the Job's pod have in common. */}}
+{{/* The values of `external` as JSON, or an empty object if it is off. */}}
+{{- define "chronik.external" -}}
+{{- $external := dict }}
+{{- if include "chronik.isTrue" (.Values.external).enabled }}
+{{- $external = merge (deepCopy .Values.external) (dict "type" "LoadBalancer" "port" 9094 "externalTrafficPolicy" "Cluster") }}
+{{- if not (has $external.type (list "LoadBalancer" "NodePort")) }}
+{{- fail "external.type must be LoadBalancer or NodePort" }}
+{{- end }}
+{{- if not (or .Values.auth.existingSecret (include "chronik.isTrue" $external.allowWithoutAuth)) }}
+{{- fail "external.enabled would let every client outside Kubernetes read and delete all data: set auth.existingSecret, or external.allowWithoutAuth=true" }}
+{{- end }}
+{{- end }}
+{{- toJson $external }}
+{{- end }}
+
+{{/* The label of Kubernetes nodes that names the rack; empty if racks are off. */}}
+{{- define "chronik.rackLabel" -}}
+{{- if include "chronik.isTrue" (.Values.rack).enabled }}
+{{- .Values.rack.label | default "topology.kubernetes.io/zone" }}
+{{- end }}
+{{- end }}
+
+{{/* The user as which Prometheus logs in; empty if it needs none. */}}
+{{- define "chronik.metricsUser" -}}
+{{- if and (include "chronik.isTrue" (.Values.serviceMonitor).enabled) .Values.auth.existingSecret }}
+{{- include "chronik.text" .Values.serviceMonitor.user }}
+{{- end }}
+{{- end }}
+
+{{/* The StatefulSet in the cluster as JSON. It is empty before the first install, and for `helm template`. */}}
+{{- define "chronik.installed" -}}
+{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "chronik.name" .) | default dict | toJson }}
+{{- end }}
+
+{{/* Not empty if the platform assigns the user and the groups. */}}
+{{- define "chronik.isOpenShift" -}}
+{{- if eq (include "chronik.text" .Values.openShift | default "auto") "auto" }}
+{{- /* Pods that were admitted with a fixed user have a constraint that may assign no other. */}}
+{{- $installed := include "chronik.installed" . | fromJson }}
+{{- $isAdmitted := and (dig "status" "replicas" 0 $installed) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $installed) }}
+{{- if and (.Capabilities.APIVersions.Has "security.openshift.io/v1") (not $isAdmitted) }}true{{ end }}
+{{- else }}
+{{- include "chronik.isTrue" .Values.openShift }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that the nodes' pods and the Jobs' pods have in common. */}}
 {{- define "chronik.pod" -}}
-automountServiceAccountToken: false
+{{- $security := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- if not (include "chronik.isOpenShift" .) }}
+{{- $security = merge $security (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
+{{- end }}
+{{- range $field, $value := .Values.podSecurityContext }}
+{{- $_ := set $security $field $value }}
+{{- end }}
+{{- $pullSecrets := list }}
+{{- range .Values.image.pullSecrets }}
+{{- $pullSecrets = append $pullSecrets (ternary . (dict "name" .) (kindIs "map" .)) }}
+{{- end -}}
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
-imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
+securityContext: {{ toJson $security }}
+imagePullSecrets: {{ include "chronik.typed" $pullSecrets }}
+nodeSelector: {{ include "chronik.flat" .Values.nodeSelector }}
+tolerations: {{ include "chronik.typed" (.Values.tolerations | default list) }}
 {{- end }}
 
 {{- define "chronik.container" -}}
@@ -51,41 +105,4 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
-{{- end }}
-
-{{/* The settings of all nodes, as TOML. Strings, numbers, booleans and lists are written alike in JSON. */}}
-{{- define "chronik.config" -}}
-{{- $voters := list }}
-{{- range until (int (min .Values.voters .Values.replicas)) }}
-{{- $voters = append $voters (printf "%d@%s-%d.%s:9192" . (include "chronik.name" $) . (include "chronik.domain" $)) }}
-{{- end }}
-{{- $service := printf "%s.%s" (include "chronik.name" .) .Release.Namespace }}
-{{- $settings := dict
-  "log.dirs" "/var/lib/chronik/data"
-  "listeners" (printf "%s://:9092" (include "chronik.protocol" .))
-  "chronik.internal.listener" ":9192"
-  "chronik.http.listener" ":9080"
-  "chronik.console.hosts" (printf "%s,%s,%s.svc,%s.svc.%s" (include "chronik.name" .) $service $service $service .Values.clusterDomain)
-  "chronik.node.id.from.hostname" true
-  "chronik.voters" $voters
-  "chronik.create.topics" (join "," .Values.topics) }}
-{{- if .Values.tls.existingSecret }}
-{{- $settings = merge $settings (dict
-  "ssl.keystore.location" "/etc/chronik-tls/tls.crt"
-  "chronik.ssl.key.location" "/etc/chronik-tls/tls.key"
-  "ssl.truststore.location" "/etc/chronik-tls/ca.crt"
-  "chronik.internal.tls" "require"
-  "chronik.http.tls" true) }}
-{{- end }}
-{{- if .Values.auth.existingSecret }}
-{{- $settings = merge $settings (dict
-  "chronik.admin.password.file" "/etc/chronik-users/admin"
-  "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer") }}
-{{- end }}
-{{- range $name, $value := .Values.config }}
-{{- $_ := set $settings $name $value }}
-{{- end }}
-{{- range $name, $value := $settings }}
-{{ toJson $name }} = {{ toJson $value }}
-{{- end }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "chronik.name" . }}-headless
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  labels: {{- include "chronik.selector" . | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

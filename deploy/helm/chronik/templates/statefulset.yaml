@@ -3,11 +3,19 @@
 {{- if lt (int .Values.voters) 1 }}
 {{- fail "voters must be at least 1" }}
 {{- end }}
+{{- $external := include "chronik.external" . | fromJson }}
+{{- $rackLabel := include "chronik.rackLabel" . }}
+{{- $isConfigured := or $external $rackLabel }}
+{{- $scale := include "chronik.scale" . | fromJson }}
+{{- $advertised := printf "%s://$(POD_NAME).%s:9092" (include "chronik.protocol" .) (include "chronik.domain" .) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "chronik.labels" . | nindent 4 }}
+  annotations:
+    chronik/nodes: {{ int $scale.nodes | quote }}
+    chronik/removed-claims: {{ join "," $scale.removedClaims | quote }}
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ int .Values.replicas }}
@@ -22,16 +30,20 @@ spec:
       labels: {{- include "chronik.selector" . | nindent 8 }}
       annotations:
         checksum/config: {{ include "chronik.config" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
+        {{- range $key, $value := include "chronik.flat" .Values.podAnnotations | fromJson }}
+        {{ toJson $key }}: {{ toJson $value }}
         {{- end }}
     spec:
       {{- include "chronik.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      {{- if $isConfigured }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.preStopWaitSeconds 60 }}
+      {{- if .Values.affinity }}
+      affinity: {{ include "chronik.typed" .Values.affinity }}
+      {{- else }}
       affinity:
-        {{- if .Values.affinity }}
-        {{- toYaml .Values.affinity | nindent 8 }}
-        {{- else }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
@@ -39,31 +51,89 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {{- include "chronik.selector" . | nindent 20 }}
-        {{- end }}
+      {{- end }}
+      {{- if .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ include "chronik.typed" .Values.topologySpreadConstraints }}
+      {{- else if $rackLabel }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ quote $rackLabel }}
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "chronik.selector" . | nindent 14 }}
+      {{- end }}
+      {{- if $isConfigured }}
+      initContainers:
+        - name: configure
+          {{- include "chronik.container" . | nindent 10 }}
+          args:
+            - kubernetes
+            - configure
+            - --from=/etc/chronik-shared/chronik.toml
+            - --to=/etc/chronik/chronik.toml
+            {{- with $rackLabel }}
+            - --node=$(NODE_NAME)
+            - {{ printf "--rack-label=%s" . | quote }}
+            {{- end }}
+            {{- with $external }}
+            - --service=$(POD_NAME)-external
+            - --advertise={{ $advertised }}
+            {{- with .host | default (ternary "$(NODE_IP)" "" (eq .type "NodePort")) }}
+            - {{ printf "--host=%s" . | quote }}
+            {{- end }}
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+          # An init container adds nothing to the pod's total unless it requests more than the node.
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/chronik-shared, readOnly: true}
+            - {name: pod-config, mountPath: /etc/chronik}
+            - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+      {{- end }}
       containers:
         - name: chronik
           {{- include "chronik.container" . | nindent 10 }}
           args: [start]
+          {{- $secret := include "chronik.text" .Values.clusterSecret.existingSecret | default (printf "%s-cluster" $name) }}
+          {{- $env := list
+            (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name")))
+            (dict "name" "CHRONIK_INTERNAL_ADVERTISED_LISTENER" "value" (printf "$(POD_NAME).%s:9192" (include "chronik.domain" .)))
+            (dict "name" "CHRONIK_CLUSTER_SECRET" "valueFrom" (dict "secretKeyRef" (dict "name" $secret "key" "secret"))) }}
+          {{- if not $external }}
+          {{- $env = append $env (dict "name" "CHRONIK_ADVERTISED_LISTENERS" "value" $advertised) }}
+          {{- end }}
+          {{- $extraEnv := list }}
+          {{- if kindIs "map" .Values.extraEnv }}
+          {{- range $variable, $value := include "chronik.flat" .Values.extraEnv | fromJson }}
+          {{- $extraEnv = append $extraEnv (dict "name" $variable "value" $value) }}
+          {{- end }}
+          {{- else if .Values.extraEnv }}
+          {{- $extraEnv = include "chronik.typed" .Values.extraEnv | fromJsonArray }}
+          {{- end }}
+          {{- $replaced := list }}
+          {{- range $extraEnv }}{{ $replaced = append $replaced .name }}{{ end }}
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-            - name: CHRONIK_ADVERTISED_LISTENERS
-              value: {{ include "chronik.protocol" . }}://$(POD_NAME).{{ include "chronik.domain" . }}:9092
-            - name: CHRONIK_INTERNAL_ADVERTISED_LISTENER
-              value: $(POD_NAME).{{ include "chronik.domain" . }}:9192
-            - name: CHRONIK_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: {{ .Values.clusterSecret.existingSecret | default (printf "%s-cluster" $name) | quote }}
-                  key: secret
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
+            {{- /* Server-side apply refuses a variable that is listed twice. Later ones may refer to POD_NAME. */}}
+            {{- range $env }}
+            {{- if or (eq .name "POD_NAME") (not (has .name $replaced)) }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
+            {{- range $extraEnv }}
+            {{- if ne .name "POD_NAME" }}
+            - {{ toJson . }}
+            {{- end }}
             {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 9192}
             - {name: http, containerPort: 9080}
+            {{- if $external }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
           # A new pod is not ready until its replicas are in sync, so neither an update nor an eviction takes the
           # next pod before that. It may take a day.
           startupProbe:
@@ -90,7 +160,7 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/chronik}
-            - {name: config, mountPath: /etc/chronik, readOnly: true}
+            - {name: {{ if $isConfigured }}pod-{{ end }}config, mountPath: /etc/chronik, readOnly: true}
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/chronik-tls, readOnly: true}
             {{- end }}
@@ -100,11 +170,22 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
-        {{- with .Values.tls.existingSecret }}
+        {{- if $isConfigured }}
+        - name: pod-config
+          emptyDir: {}
+        # Only the init container mounts the token.
+        - name: token
+          projected:
+            sources:
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+              - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+        {{- end }}
+        {{- with include "chronik.text" (.Values.tls.existingSecret | default "") }}
         - name: tls
           secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
-        {{- with .Values.auth.existingSecret }}
+        {{- with include "chronik.text" (.Values.auth.existingSecret | default "") }}
         - name: users
           secret:
             secretName: {{ quote . }}
@@ -116,9 +197,9 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
+        {{- with include "chronik.text" (.Values.persistence.storageClass | default "") }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ (include "chronik.volumes" . | fromJson).templateSize | quote }}

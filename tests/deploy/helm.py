@@ -1,0 +1,56 @@
+"""Runs helm with a kubeconfig and a home of the test's own."""
+
+import json
+import os
+import re
+import textwrap
+from typing import Any
+
+from engine import Engine
+from support import ROOT, Case, run
+
+CHART = ROOT / "deploy/helm/chronik"
+# A chart that makes helm convert its own output to JSON.
+TO_JSON = """{{- $items := list }}
+{{- range splitList "\\n---\\n" (.Files.Get "rendered.yaml") }}{{ $items = append $items (fromYaml .) }}{{ end }}
+{{ toJson (dict "items" $items) }}"""
+
+
+class Helm:
+    def __init__(self, case: Case) -> None:
+        case.needs("helm")
+        self.dir = case.dir / "helm"
+        self.dir.mkdir()
+        # It names no cluster until a control plane writes it.
+        self.kubeconfig = self.dir / "kubeconfig"
+        self.kubeconfig.touch(0o600)
+
+    def run(self, *args: object, values: str | None = None) -> str:
+        if values is not None:
+            (self.dir / "values.yaml").write_text(textwrap.dedent(values))
+            args = (*args, "--values", self.dir / "values.yaml")
+        env = {"PATH": os.environ["PATH"], "HOME": str(self.dir)}
+        return run("helm", "--kubeconfig", self.kubeconfig, "--namespace", "prod", *args, env=env, timeout=360)
+
+    def render(self, *args: str, values: str = "", kind: str | None = None) -> list[dict[str, Any]]:
+        """The objects of the release `log`."""
+        converter = self.dir / "converter"
+        (converter / "templates").mkdir(parents=True, exist_ok=True)
+        (converter / "Chart.yaml").write_text("{apiVersion: v2, name: converter, version: 1.0.0}")
+        (converter / "templates/items.yaml").write_text(TO_JSON)
+        (converter / "rendered.yaml").write_text(self.run("template", "log", CHART, *args, values=values))
+        items = json.loads(self.run("template", converter).strip().splitlines()[-1])["items"]
+        return [item for item in items if item and kind in (None, item["kind"])]
+
+
+def certificates(engine: Engine, *hosts: str) -> dict[str, str]:
+    """The keys of a Secret as cert-manager writes it."""
+    pki = engine.case.dir / "pki"
+    run(engine.root / "usr/bin/chronik", "tls", "init", "--dir", pki, "--host", ",".join(hosts))
+    pem = next(pki.glob("node-*.pem")).read_text()
+    blocks = re.findall(r"(?s)-----BEGIN .*?-----END [^-]*-----\n", pem)
+    return {
+        "ca.crt": (pki / "ca.pem").read_text(),
+        "tls.crt": "".join(block for block in blocks if "BEGIN CERTIFICATE" in block),
+        "tls.key": "".join(block for block in blocks if "PRIVATE KEY" in block),
+    }
