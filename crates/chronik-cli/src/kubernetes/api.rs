@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use chronik_http::{Client, HttpError, Response, Url};
+use chronik_io::text::decode_secret;
 use chronik_tls::{Store, TlsSettings};
 use serde_json::Value;
 
-use crate::Failure;
 use crate::load_test::{failure, usage};
+use crate::{Failure, text_file};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,11 +29,9 @@ impl Api {
             let why = |_| usage(format!("{name} is not set; this command runs in a pod"));
             std::env::var(name).map_err(why)
         };
-        let file = |name: &str| match std::fs::read_to_string(format!("{ACCOUNT}/{name}")) {
-            Ok(text) => Ok(text.trim().to_owned()),
-            Err(error) => Err(usage(format!(
-                "cannot read {ACCOUNT}/{name}: {error}; mount the service account's token"
-            ))),
+        let file = |name: &str| {
+            let why = |error| usage(format!("{error}; mount the service account's token"));
+            text_file::read(format!("{ACCOUNT}/{name}"), decode_secret).map_err(why)
         };
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let address = address(&host, variable("KUBERNETES_SERVICE_PORT")?);

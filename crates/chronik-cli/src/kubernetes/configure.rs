@@ -6,13 +6,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use chronik_io::text::decode_config;
 use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::api::{Api, address};
 use crate::load_test::{duration, failure, option, usage, value};
 use crate::output::note;
-use crate::{Failure, Outcome};
+use crate::{Failure, Outcome, text_file};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -64,14 +65,13 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         settings.push(("advertised.listeners", listeners));
     }
     let (from, to): (PathBuf, PathBuf) = (value(args, "from"), value(args, "to"));
-    let mut config = std::fs::read(&from)
-        .map_err(|error| usage(format!("cannot read {}: {error}", from.display())))?;
-    config.push(b'\n');
+    let mut config = text_file::read(from, decode_config).map_err(usage)?;
+    config.push('\n');
     for (name, setting) in settings {
         // A JSON string is also a TOML string.
         let line = format!("{} = {}", json!(name), json!(setting));
         note(&line);
-        config.extend(line.bytes().chain([b'\n']));
+        config.extend([line.as_str(), "\n"]);
     }
     std::fs::write(&to, config)
         .map_err(|error| failure(format!("cannot write {}: {error}", to.display())))
