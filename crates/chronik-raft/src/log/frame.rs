@@ -182,10 +182,21 @@ pub(crate) fn read_batch(bytes: &[u8]) -> Option<Batch<'_>> {
     (batch_crc(&header[4..16], body) == crc).then_some(Batch { number, body })
 }
 
+/// The bytes up to the last one that is not zero. Most of a preallocated segment is zeros, so they are
+/// compared in blocks.
+pub(crate) fn without_trailing_zeros(mut bytes: &[u8]) -> &[u8] {
+    while let Some(shorter) = bytes.strip_suffix(&[0; 1024]) {
+        bytes = shorter;
+    }
+    let last = bytes.iter().rposition(|byte| *byte != 0);
+    &bytes[..last.map_or(0, |last| last + 1)]
+}
+
 /// Whether a whole batch with at least this number starts anywhere in `bytes`.
 pub(crate) fn holds_later_batch(bytes: &[u8], number: u64) -> bool {
     let magic = BATCH_MAGIC.to_be_bytes();
-    bytes
+    const { assert!(BATCH_MAGIC & 0xff != 0, "a magic never ends in the zeros") };
+    without_trailing_zeros(bytes)
         .windows(magic.len())
         .enumerate()
         .filter(|(_, window)| *window == magic)

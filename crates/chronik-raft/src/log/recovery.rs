@@ -10,7 +10,7 @@ use chronik_io::fs::{Disk, File, OpenMode, read_up_to};
 
 use super::frame::{
     BATCH_HEADER_LEN, FileHeader, HEADER_LEN, Item, holds_later_batch, read_batch,
-    read_file_header, read_items,
+    read_file_header, read_items, without_trailing_zeros,
 };
 use super::memory::Memory;
 use crate::error::RaftStartError;
@@ -100,8 +100,7 @@ async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>,
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
             // Zeros instead of a truncation: on a full disk the file's blocks would not come back.
-            let torn = bytes[kept..].iter().rposition(|byte| *byte != 0);
-            let zeros = vec![0; torn.map_or(0, |last| last + 1)];
+            let zeros = vec![0; without_trailing_zeros(&bytes[kept..]).len()];
             file.commit(vec![bytes.slice(..kept), zeros.into()], 0)
                 .await
                 .map_err(io_error("rewrite", path))?;
@@ -189,7 +188,7 @@ fn read_segment(
     if holds_later_batch(rest, expected.map_or(0, |number| number + 1)) {
         return Err(damaged(at, "unreadable batch before valid batches"));
     }
-    if !last && rest.iter().any(|byte| *byte != 0) {
+    if !last && !without_trailing_zeros(rest).is_empty() {
         return Err(damaged(at, "unreadable batch before later segments"));
     }
     if last && items.is_empty() {
