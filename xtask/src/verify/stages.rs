@@ -354,9 +354,10 @@ fn clippy(run: &Run) -> Result<(), String> {
         clippy.args(strict);
         run.cargo(clippy)
     };
+    // The first pass has the simulator's features. Only the crates of the second have other code without them.
     all([
-        clippy(&PACKAGES),
-        clippy(&["-p", "chronik-sim"]),
+        clippy(&["--workspace"]),
+        clippy(&["-p", "chronik-io", "-p", "chronik-variants"]),
         on_rdkafka(run, "clippy", &strict),
     ])
 }
