@@ -51,8 +51,10 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
-            let found = given::read(Some(path.as_str()), args)?;
-            (server.check_tls)(&found.config).map_err(|why| Failure::new(ExitCode::Usage, why))?;
+            let mut found = given::read(Some(path.as_str()), args)?;
+            let warnings = (server.check_tls)(&found.config);
+            let warnings = warnings.map_err(|why| Failure::new(ExitCode::Usage, why))?;
+            found.remarks.extend(warnings);
             let mut out = Output::new();
             if args.get_flag("json") {
                 out.json(&checked_json(path, &found))?;

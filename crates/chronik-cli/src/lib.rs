@@ -56,8 +56,8 @@ pub struct Server {
     pub version: &'static str,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
-    /// Loads the key stores and trust stores of a configuration as a start would.
-    pub check_tls: fn(&NodeConfig) -> Result<(), String>,
+    /// Loads the key stores and trust stores of a configuration as a start would, and returns warnings.
+    pub check_tls: fn(&NodeConfig) -> Result<Vec<String>, String>,
 }
 
 /// What a command ended with.

@@ -19,6 +19,7 @@ mod start_error;
 mod storage;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tls_check;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

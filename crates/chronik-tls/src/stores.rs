@@ -119,6 +119,22 @@ impl Stores {
         verified.map_err(|error| describe(&error, "clientAuth"))
     }
 
+    /// Checks the own certificate as a client at `host` would, except for its CA. `now` is in seconds
+    /// since 1970.
+    pub fn check_own(&self, host: Option<&str>, now: u64) -> Result<(), String> {
+        let chain = parse(self.chain());
+        let leaf = chain.first().expect("a server has a certificate");
+        path::check_validity(leaf, path::at(now)).map_err(|error| explain(&error))?;
+        if !leaf.allows(Purpose::Server) {
+            let error = CertificateError::InvalidPurpose.into();
+            return Err(describe(&error, "serverAuth"));
+        }
+        let Some(name) = host.and_then(|host| ServerName::try_from(host).ok()) else {
+            return Ok(());
+        };
+        host_name::verify(&self.chain()[0], &name).map_err(|error| describe(&error, "serverAuth"))
+    }
+
     /// Checks that a client that accepts the certificate of `previous` at one of `hosts` has no
     /// reason to refuse this one, other than its CA. `now` is in seconds since 1970.
     pub fn check_succeeds(

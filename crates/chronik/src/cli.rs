@@ -15,7 +15,7 @@ const SERVER: Server = Server {
         ", Kafka protocol 4.3, disk format 1)"
     ),
     run: start::run,
-    check_tls: chronik_server::check_tls,
+    check_tls: |config| chronik_server::check_tls(config, &chronik_io::Clock::real()),
 };
 
 /// Runs the command that the arguments name.

@@ -79,13 +79,18 @@ pub(super) fn log_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Opt
     }
 }
 
-/// What other nodes are told: what the operator says, or the address in the list of voters, or the
-/// one listened on.
-fn internal_address(config: &NodeConfig, listener: &Endpoint, bound: SocketAddr) -> Endpoint {
-    let told = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
+/// The configured address for other nodes: the advertised one, or the one in the list of voters, or
+/// the listener's own.
+pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> Endpoint {
+    let advertised = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
     let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
     let listed = listed.and_then(|voter| Endpoint::parse(&voter.address).ok());
-    let mut endpoint = told.or(listed).unwrap_or_else(|| listener.clone());
+    advertised.or(listed).unwrap_or_else(|| listener.clone())
+}
+
+/// The same with the bound port, and with the host name in place of a wildcard.
+fn internal_address(config: &NodeConfig, listener: &Endpoint, bound: SocketAddr) -> Endpoint {
+    let mut endpoint = advertised_internal(config, listener);
     if endpoint.port == 0 {
         endpoint.port = bound.port();
     }

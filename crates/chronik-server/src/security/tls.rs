@@ -67,11 +67,6 @@ pub(crate) struct TlsStatus {
     pub(crate) has_expired: bool,
 }
 
-/// Checks that a node could load its TLS settings. Blocks on the file system.
-pub fn check_tls(config: &NodeConfig) -> Result<(), String> {
-    NodeTls::load(config).map(drop)
-}
-
 /// The wall clock in seconds since 1970, the unit of a certificate's validity.
 pub(crate) fn unix_seconds(clock: &Clock) -> u64 {
     u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0)

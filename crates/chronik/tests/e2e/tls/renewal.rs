@@ -96,3 +96,39 @@ fn a_node_that_starts_with_a_certificate_for_another_host_logs_that() {
     let line = node.wait_for_line("tls_certificate_unusable");
     assert!(line.contains("does not name the host 127.0.0.1"), "{line}");
 }
+
+#[test]
+fn the_check_of_a_configuration_warns_of_a_certificate_that_would_be_refused() {
+    let dir = data_dir();
+    let (pki, other) = (init(dir.path(), "pki", &[]), init(dir.path(), "other", &[]));
+    let file = dir.path().join("server.properties");
+    let warnings = |host: &str, trusted: &Path| {
+        let settings = format!(
+            "listeners=SSL://127.0.0.1:9093\nadvertised.listeners=SSL://{host}:9093\n\
+             chronik.internal.listener=127.0.0.1:9094\nchronik.internal.tls=require\n\
+             ssl.keystore.location={}\nssl.truststore.location={}\n",
+            pki.join(NODE).display(),
+            trusted.join("ca.pem").display()
+        );
+        std::fs::write(&file, settings).unwrap();
+        let mut check = std::process::Command::new(BINARY);
+        let output = check.args(["config", "check"]).arg(&file).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        let lines = text.lines();
+        let lines = lines.filter_map(|line| line.strip_prefix("Warning: the certificate of "));
+        lines.collect::<Vec<_>>().join("\n")
+    };
+    assert_eq!(warnings("127.0.0.1", &pki), "");
+    let unnamed = warnings("elsewhere", &pki);
+    assert!(
+        unnamed.contains("SSL does not name the host elsewhere"),
+        "{unnamed}"
+    );
+    let untrusted = warnings("127.0.0.1", &other);
+    assert!(untrusted.contains("trust store"), "{untrusted}");
+    let expired = ["expired-version-1.pem", "version-1-key.pem"].map(sample);
+    replace(&pki.join(NODE), &expired);
+    let expired = warnings("127.0.0.1", &pki);
+    assert!(expired.contains("SSL has expired"), "{expired}");
+}

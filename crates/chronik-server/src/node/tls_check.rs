@@ -1,0 +1,42 @@
+//! The check of a configuration's TLS files without a running node, for `chronik config check`.
+//!
+//! Absent: the trust stores of clients and of other nodes. This node's own stands in for the latter.
+
+use chronik_io::Clock;
+use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
+
+use super::listeners::advertised_internal;
+use crate::security::tls::{NodeTls, TlsListener, unix_seconds};
+
+/// Loads all stores as a start would, and returns a warning for each certificate that is likely to be
+/// refused. Blocks on the file system.
+pub fn check_tls(config: &NodeConfig, clock: &Clock) -> Result<Vec<String>, String> {
+    let (tls, now) = (NodeTls::load(config)?, unix_seconds(clock));
+    let warning = |listener: &TlsListener| {
+        let why = check_certificate(config, listener, now).err()?;
+        let name = &listener.name;
+        Some(format!("the certificate of the listener {name} {why}"))
+    };
+    let listeners = tls.listeners().iter();
+    Ok(listeners.filter_map(|listener| warning(listener)).collect())
+}
+
+fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {
+    let stores = listener.context.stores();
+    // A wildcard stands for the host name, which may differ where the node runs.
+    if listener.name == INTERNAL_LISTENER {
+        let endpoint = config.internal.as_ref();
+        let endpoint = endpoint.map(|own| advertised_internal(config, own));
+        let host = endpoint
+            .filter(|own| !own.is_wildcard())
+            .map(|own| own.host);
+        return stores.check_peer(stores.chain(), host.as_deref(), now);
+    }
+    let own = config
+        .listeners
+        .iter()
+        .find(|own| own.name == listener.name);
+    let endpoint = own.map(|own| config.told_of(own));
+    let host = endpoint.filter(|own| !own.is_wildcard());
+    stores.check_own(host.map(|own| own.host.as_str()), now)
+}
