@@ -120,7 +120,8 @@ impl TransactionShard {
         match metadata.state {
             TransactionState::Ongoing => {
                 // From here on the monotonic clock counts, so that setting the clock has no effect.
-                let spent = elapsed(metadata.started.unwrap_or(now.wall), now.wall);
+                let started = metadata.started.filter(|_| !now.is_expiry_suspended);
+                let spent = elapsed(started.unwrap_or(now.wall), now.wall);
                 let deadline = now.instant + metadata.timeout.saturating_sub(spent);
                 self.deadlines.arm(Timer::Timeout(id.clone()), deadline);
             }

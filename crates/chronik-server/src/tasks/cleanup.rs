@@ -19,7 +19,7 @@ use chronik_io::fs::{Disk, OpenMode, read_up_to};
 use chronik_io::task;
 use chronik_replication::Absences;
 use chronik_settings::broker::BrokerSettings;
-use chronik_types::{BrokerEpoch, CollectBTree, NodeId};
+use chronik_types::{BrokerEpoch, CollectBTree, NodeId, Timestamp};
 use tokio::task::coop::consume_budget;
 
 use crate::broker::Broker;
@@ -46,10 +46,12 @@ pub(crate) async fn run(node: Arc<Broker>) {
         if node.replicas.broker_epoch(&image).is_none() {
             continue;
         }
-        let now = node.env.clock.wall().as_millis();
+        // While the clock may be far off, the stored times stay and only the monotonic clock counts.
+        let now = node.env.clock.trusted_wall().map(Timestamp::as_millis);
         let fenced = image.brokers().filter(|broker| !broker.is_active());
-        let current = still_down(&down, fenced.map(|b| (b.node, b.broker_epoch)), now);
-        if current != down {
+        let current =
+            now.map(|now| still_down(&down, fenced.map(|b| (b.node, b.broker_epoch)), now));
+        if let Some(current) = current.filter(|current| *current != down) {
             down = current;
             let (disk, file, text) = (Arc::clone(&node.env.disk), path.clone(), format(&down));
             if let Err(error) = task::blocking(move || write(&*disk, &file, text)).await {
@@ -58,11 +60,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
         }
         let (image, config) = (&*image, &*node.config);
         let limit = BrokerSettings { image, config }.replica_absence_max();
-        let down_for = |other: NodeId| {
-            let since = down.iter().find(|((id, _), _)| *id == other);
-            let millis = since.map_or(0, |(_, since)| now.saturating_sub(*since));
-            Duration::from_millis(u64::try_from(millis).unwrap_or(0))
-        };
+        let down_for = |other| time_down(&down, other, now);
         for partition in node.replicas.all() {
             consume_budget().await;
             partition.review_cleanup(Absences {
@@ -71,6 +69,14 @@ pub(crate) async fn run(node: Arc<Broker>) {
             });
         }
     }
+}
+
+fn time_down(down: &DownSince, node: NodeId, now: Option<i64>) -> Duration {
+    let since = down.iter().find(|((id, _), _)| *id == node);
+    let millis = since
+        .zip(now)
+        .map(|((_, since), now)| now.saturating_sub(*since));
+    Duration::from_millis(u64::try_from(millis.unwrap_or(0)).unwrap_or(0))
 }
 
 fn still_down(
@@ -128,5 +134,12 @@ mod tests {
         let fenced = [(2, 7), (3, 11)].map(|(id, at)| (NodeId::new(id), BrokerEpoch::new(at)));
         let down = still_down(&down, fenced.into_iter(), 5000);
         assert_eq!(format(&down), "1\n2 7 1000\n3 11 5000\n");
+    }
+
+    #[test]
+    fn a_stored_time_does_not_count_while_the_clock_is_not_trusted() {
+        let down = parse(b"1\n2 7 1000\n").unwrap();
+        let times = [Some(5000), None].map(|now| time_down(&down, NodeId::new(2), now));
+        assert_eq!(times, [Duration::from_secs(4), Duration::ZERO]);
     }
 }

@@ -1,5 +1,6 @@
 //! Which ids are removed early.
 
+use chronik_coordinator::transaction::TransactionState;
 use chronik_types::{Principal, TransactionResult, TransactionVersion};
 
 use super::*;
@@ -122,4 +123,26 @@ fn no_id_expires_or_is_evicted_until_the_wall_clock_is_trusted_again() {
     coordinator.now.is_expiry_suspended = false;
     coordinator.advance(coordinator.settings.id_expiration_check_interval);
     assert_eq!(coordinator.kept(&["a1"]), [""; 0]);
+}
+
+#[test]
+fn a_new_coordinator_whose_clock_is_not_trusted_gives_an_open_transaction_its_whole_timeout() {
+    let mut coordinator = Coordinator::new(settings(0));
+    let add = Operation::Add {
+        producer: producer(1, 0),
+        partitions: vec![partition(0)],
+        version: TransactionVersion::V2,
+    };
+    for operation in [init(None), add] {
+        coordinator.call(ID, operation);
+    }
+    coordinator.now.wall = Timestamp::from_millis(30 * 86_400_000);
+    coordinator.now.is_expiry_suspended = true;
+    coordinator.fail_over();
+    let timeout = coordinator.metadata().unwrap().timeout;
+    for is_ongoing in [true, false] {
+        coordinator.advance(timeout / 2);
+        let state = coordinator.metadata().unwrap().state;
+        assert_eq!(state == TransactionState::Ongoing, is_ongoing);
+    }
 }
