@@ -478,15 +478,17 @@ async fn append(
     let has_grown = batch.len() > request.records.len();
     let now = node.env.clock.wall();
     let disk = &node.disk_space;
-    if !disk.admits(now.as_millis(), batch.len()) {
+    let refusal = match disk.admits(now.as_millis(), batch.len()) {
+        true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
+        false => Some(Rejected::DiskReserve),
+    };
+    if let Some(refusal) = refusal {
         // Tombstones are the only way to delete records of a compacted topic.
         let is_admitted = disk.admits_from_reserve(ReserveUse::Tombstones, batch.len())
             && Box::pin(validator.has_only_tombstones(batch.clone())).await;
         if !is_admitted {
-            return Err(Rejected::DiskReserve);
+            return Err(refusal);
         }
-    } else if partition.needs_full_follower() {
-        return Err(Rejected::FollowerDiskReserve);
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));

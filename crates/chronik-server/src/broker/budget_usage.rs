@@ -50,7 +50,7 @@ impl Broker {
         let mut all = self.coordinator_budgets().await;
         all.extend(self.connection_budgets());
         all.extend(self.metadata_budgets());
-        all.extend(self.disk_budget());
+        all.extend(self.disk_budget().await);
         let open_files = task::blocking(ProcessUsage::read).await.open_files;
         all.extend(open_files.map(|used| BudgetUsage {
             used,
@@ -129,13 +129,14 @@ impl Broker {
         all
     }
 
-    /// From the last check of the volume: the logs' sizes need locks that a hanging write holds.
-    fn disk_budget(&self) -> Option<BudgetUsage> {
-        let space = self.disk_space.latest()?;
+    /// What the logs have and may still take. The files of other programs on the volume are in neither.
+    async fn disk_budget(&self) -> Option<BudgetUsage> {
+        let usable = self.disk_space.usable(self.disk_space.latest()?);
+        let used = self.disk_space.log_bytes().await;
         Some(BudgetUsage {
             name: "disk_space",
-            used: space.total.saturating_sub(self.disk_space.usable(space)),
-            limit: space.total,
+            used,
+            limit: used.saturating_add(usable),
             is_critical: false,
             remedy: "lower the retention, delete records, or grow the volume",
         })

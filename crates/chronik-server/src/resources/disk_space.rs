@@ -8,12 +8,13 @@
 //! second, and sooner when they may have used up what was free; a node at rest checks now and then.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use chronik_io::Env;
 use chronik_io::fs::Space;
 use chronik_io::sync::Mutex;
+use chronik_io::{Env, task};
 use chronik_log::LogManager;
 use tokio::sync::Notify;
 
@@ -27,6 +28,8 @@ const APPEND_BYTES_MIN: u64 = 16 << 10;
 const OVERSHOOT_BYTES_MIN: u64 = 2 << 20;
 /// How often a node asks to which nobody writes.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long a caller waits for the sizes of the logs.
+const MEASURE_MAX: Duration = Duration::from_millis(500);
 const GIB: u64 = 1 << 30;
 
 /// The bytes below which produce is refused.
@@ -37,6 +40,8 @@ pub(crate) fn reserve_of(set: Option<u64>, space: Space) -> u64 {
 /// A write that may take space from the reserve. Each leaves a part of it to the more urgent ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {
+    /// Any follower appends records of a compacted topic, which are its only way to free that log's space.
+    CompactedReplication,
     /// A leader appends tombstones to a compacted topic.
     Tombstones,
     /// A follower that the high watermark needs appends what its leader has accepted.
@@ -51,6 +56,7 @@ impl ReserveUse {
     /// The free bytes that such a write must leave.
     pub(crate) const fn floor(self, reserve: u64) -> u64 {
         let eighths = match self {
+            Self::CompactedReplication => 6,
             Self::Tombstones => 5,
             Self::Replication => 4,
             Self::TransactionReplication => 2,
@@ -86,6 +92,9 @@ pub(crate) struct DiskSpace {
     changed: Notify,
     /// When the filesystem was last asked, in wall-clock milliseconds.
     asked: AtomicI64,
+    /// The size of all logs when they were last measured.
+    log_bytes: AtomicU64,
+    is_measuring: AtomicBool,
 }
 
 impl DiskSpace {
@@ -101,6 +110,8 @@ impl DiskSpace {
             reserve_used: AtomicBool::new(false),
             changed: Notify::new(),
             asked: AtomicI64::new(i64::MIN),
+            log_bytes: AtomicU64::new(0),
+            is_measuring: AtomicBool::new(false),
         }
     }
 
@@ -200,6 +211,22 @@ impl DiskSpace {
                 .available
                 .saturating_sub(self.reserve_with_journal(space)),
         }
+    }
+
+    /// The size of all logs. A hanging write holds its log's lock, so only one thread at a time measures
+    /// them, and the previous result stands in for a slow one.
+    pub(crate) async fn log_bytes(self: &Arc<Self>) -> u64 {
+        if !self.is_measuring.swap(true, Ordering::AcqRel) {
+            let this = Arc::clone(self);
+            let measure = task::blocking(move || {
+                let logs = this.logs.iter().flat_map(LogManager::all);
+                let bytes = logs.map(|log| log.size_bytes()).sum();
+                this.log_bytes.store(bytes, Ordering::Relaxed);
+                this.is_measuring.store(false, Ordering::Release);
+            });
+            let _ = tokio::time::timeout(MEASURE_MAX, measure).await;
+        }
+        self.log_bytes.load(Ordering::Relaxed)
     }
 
     fn reserve_with_journal(&self, space: Space) -> u64 {

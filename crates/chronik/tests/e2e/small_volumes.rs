@@ -141,7 +141,7 @@ async fn a_record_larger_than_the_journal_is_written_if_it_fits_the_volume() {
     crash(node, &disk, 2, true).await;
 }
 
-fn keyed_batch(key: i64, value: Option<&[u8]>) -> Bytes {
+pub(crate) fn keyed_batch(key: i64, value: Option<&[u8]>) -> Bytes {
     let mut builder = BatchBuilder::new(Codec::None);
     let pushed = builder.push(recent(), Some(&key.to_be_bytes()), value, &[]);
     pushed.unwrap();

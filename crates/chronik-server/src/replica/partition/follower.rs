@@ -209,6 +209,7 @@ impl Partition {
         let (isr, min_isr) = (&state.followed_isr, state.rules.min_isr.0);
         let is_in_isr = isr.contains(&self.replication.node);
         let is_needed = self.replication.others_with_disk_space(isr) < min_isr;
+        let is_compacted = state.rules.keys_required;
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
             return AfterFetch::Changing;
@@ -232,7 +233,7 @@ impl Partition {
                 let records = up_to_epoch(&part.records, epoch_max);
                 // Outside the ISR, records are worth the reserve only if they let this replica join.
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
-                let appended = match self.has_disk_space(&records, may_use_reserve) {
+                let appended = match self.has_disk_space(&records, is_compacted, may_use_reserve) {
                     true => self.append_replicated(records),
                     false => Err(DISK_FULL_PAUSE),
                 };
@@ -279,10 +280,16 @@ impl Partition {
         })
     }
 
-    /// A full follower takes what a full leader takes: internal topics and markers. While too few
-    /// other replicas have space, it also takes the records that the leader had accepted before it learned of the
-    /// full disk, because no marker could be committed behind them.
-    fn has_disk_space(&self, records: &Bytes, may_use_reserve: impl Fn() -> bool) -> bool {
+    /// A full follower takes what a full leader takes: internal topics, markers, and the records of compacted
+    /// topics, which may be tombstones. While too few other replicas have space, it also takes the records
+    /// that the leader had accepted before it learned of the full disk, because no marker could be committed
+    /// behind them.
+    fn has_disk_space(
+        &self,
+        records: &Bytes,
+        is_compacted: bool,
+        may_use_reserve: impl Fn() -> bool,
+    ) -> bool {
         let disk = &self.replication.disk_space;
         let now = self.replication.clock.wall().as_millis();
         if self.topic.is_internal() || disk.admits(now, records.len()) {
@@ -293,8 +300,10 @@ impl Partition {
             true => ReserveUse::TransactionReplication,
             false => ReserveUse::Replication,
         };
+        let admits = |purpose| disk.admits_from_reserve(purpose, records.len());
         headers().all(|(_, header)| header.is_control())
-            || (may_use_reserve() && disk.admits_from_reserve(purpose, records.len()))
+            || (may_use_reserve() && admits(purpose))
+            || (is_compacted && admits(ReserveUse::CompactedReplication))
     }
 
     fn advance_to(self: &Arc<Self>, state: &mut State, progress: Progress) {

@@ -6,14 +6,18 @@ use chronik_types::{ErrorCode, TransactionVersion};
 use super::super::status::{json, status};
 use super::super::{Cluster, Told, in_time, pause};
 use crate::filesystem::{Filesystem, MIB};
+use crate::small_volumes::keyed_batch;
 use crate::transactions::{Topic, producer, until_state};
 use crate::wire::{batch, create_topic, produce, read_all};
+
+/// They only shorten the tests.
+const SETTINGS: &str = "transaction.state.log.num.partitions = 1\nlog.cleaner.backoff.ms = 100\n";
 
 /// A cluster whose nodes each have a volume of 256 MiB. The volumes must outlive it.
 fn start(test: &str) -> Option<(Vec<Filesystem>, Cluster)> {
     let disks = (0..3).map(|_| Filesystem::tmpfs(test, 256 * MIB));
     let disks: Vec<_> = disks.collect::<Option<_>>()?;
-    let mut cluster = Cluster::with("transaction.state.log.num.partitions = 1\n");
+    let mut cluster = Cluster::with(SETTINGS);
     for (disk, id) in disks.iter().zip(1..) {
         cluster.put_on(disk, id);
     }
@@ -97,4 +101,52 @@ async fn full_followers_commit_what_their_leader_accepted_and_it_then_refuses_mo
     assert_eq!(read_all(&connection, "t").await.len(), acknowledged);
     let status = json(&status(&cluster.address(leader), &["--json"]));
     assert_eq!(status["unhealthy_partitions"][0]["state"], "read-only");
+}
+
+/// Only one of the two followers is needed in the ISR; the other has to free its space too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tombstones_free_the_volumes_of_both_full_followers() {
+    let Some((disks, cluster)) = start("tombstones for full followers") else {
+        return;
+    };
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    create_topic(&cluster.connect(1).await, "t", &configs).await;
+    let whole = |told: &Told| told.in_sync(3);
+    let told = cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+    let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
+    let (connection, value) = (cluster.connect(leader).await, vec![b'.'; 1_000_000]);
+    let write = async |key, value| {
+        let written = produce(&connection, "t", keyed_batch(key, value)).await;
+        written.unwrap().0
+    };
+    for key in 0..24 {
+        assert_eq!(write(key, Some(&value[..])).await, 0);
+    }
+    for id in cluster.others(leader) {
+        fill(&cluster, &disks, id).await;
+    }
+    let until_refused = async {
+        while write(-1, Some(&value[..1])).await != ErrorCode::KafkaStorageError.code() {
+            pause().await;
+        }
+    };
+    in_time("a refusal", until_refused).await;
+    let is_minimal = |told: &Told| told.in_sync(2);
+    cluster.until_all_tell(&[leader], &["t"], is_minimal).await;
+
+    for key in 0..24 {
+        assert_eq!(write(key, None).await, 0);
+    }
+    // Each further tombstone closes the segment of the previous ones.
+    let until_freed = async {
+        while !whole(&cluster.told(leader, &["t"]).await) {
+            write(-1, None).await;
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    in_time("free space on both followers", until_freed).await;
 }
