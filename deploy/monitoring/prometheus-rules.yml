@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have a replica that is out of sync."
           description: "Clients are not affected yet. `chronik cluster status` gives the reason."
+      - alert: ChronikFollowerLagging
+        expr: max by (job, follower) (chronik_follower_lag_seconds) > 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.follower }} is {{ $value | humanizeDuration }} behind a leader."
+          description: "While it is in the ISR, it delays writes with acks=all. Check its disk and the network."
       - alert: ChronikUncleanLeaderElection
         expr: sum by (job) (increase(chronik_unclean_leader_elections_total[15m])) > 0
         labels: {severity: warning}

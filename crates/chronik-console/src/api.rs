@@ -4,8 +4,12 @@
 //! Keeps I14: request bodies, concurrent requests and their time are limited.
 
 mod groups;
+mod history;
+mod operations;
 mod overview;
+mod rebalances;
 mod records;
+mod rights;
 mod security;
 mod topics;
 mod why;
@@ -77,8 +81,12 @@ const ROUTES: &[(&str, &str, Action)] = &[
     ("POST", "/session", Action::LogIn),
     ("DELETE", "/session", Action::LogOut),
     route!("GET" "/session" Read overview::session),
+    route!("GET" "/rights" Read rights::list),
     route!("GET" "/cluster" Read overview::cluster),
+    route!("POST" "/operations/preview" Read operations::preview),
+    route!("POST" "/operations" Change operations::submit),
     route!("GET" "/traffic" Read overview::traffic),
+    route!("GET" "/traffic/history" Read history::traffic),
     route!("GET" "/topics" Read topics::list),
     route!("POST" "/topics" Change topics::create),
     route!("GET" "/topics/{topic}" Read topics::describe),
@@ -89,6 +97,7 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("POST" "/topics/{topic}/records" Change records::produce),
     route!("GET" "/groups" Read groups::list),
     route!("GET" "/group" Read groups::describe),
+    route!("GET" "/group/history" Read history::group),
     route!("DELETE" "/group" Change groups::delete),
     route!("POST" "/group/reset-preview" Read groups::preview_reset),
     route!("PUT" "/group/offsets" Change groups::set_offsets),

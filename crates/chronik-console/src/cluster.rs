@@ -203,7 +203,7 @@ impl Cluster {
     ) -> Result<BTreeMap<NodeId, Value>, ApiError> {
         let mut pending = JoinSet::new();
         for node in self.nodes() {
-            let response = self.user.send(node, NodeRequest::Report(report));
+            let response = self.user.send(node, NodeRequest::Report(report.clone()));
             pending
                 .spawn(async move { (node, tokio::time::timeout(NODE_TIMEOUT, response).await) });
         }

@@ -27,6 +27,7 @@ pub use self::guard::{Mode, Options};
 pub use self::node::{LoginError, Node, NodeRequest, Report, User};
 /// The line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
+pub use chronik_controller::acl::{AclOperation, Resource};
 
 /// The console, which serves every path that it is given.
 pub fn router(node: Arc<dyn Node>, options: Options) -> Router {

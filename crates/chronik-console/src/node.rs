@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use bytes::Bytes;
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_types::{NodeId, Principal};
 
@@ -55,6 +56,12 @@ pub trait User: Send + Sync {
     /// Begins a session and returns its token. `None` for the user of a session, which cannot prolong itself.
     fn begin_session(&self) -> BoxFuture<'_, Option<String>>;
 
+    /// Whether the ACLs of the console's node allow an operation. A denial is not logged.
+    fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool;
+
+    /// Whether they allow creating a topic of at least one name.
+    fn may_create_some_topic(&self) -> bool;
+
     /// The node that serves the console.
     fn node_id(&self) -> NodeId;
 
@@ -76,7 +83,7 @@ pub enum NodeRequest {
 }
 
 /// What a node knows beyond the Kafka protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Report {
     /// Counters of bytes, records and produce latency.
     Traffic,
@@ -86,4 +93,8 @@ pub enum Report {
     Denials,
     /// The followers that are out of sync, of the partitions that the node leads.
     Followers,
+    /// The traffic in each interval of the last hour.
+    TrafficHistory,
+    /// A group's lag and offsets in the last hour.
+    GroupHistory(String),
 }

@@ -89,6 +89,9 @@ pub struct FollowerProgress {
     pub records_behind: Option<i64>,
     /// When it last had the whole log, if it is behind and has had it in this leader epoch.
     pub caught_up_at: Option<Instant>,
+    /// How many records it is known to lack, and since when it has been behind; `None` if it lacks none.
+    /// Before its first fetch, only the records of this leader epoch count.
+    pub lag: Option<(i64, Instant)>,
     /// Whether it has yet to sync the backlog that it replicated.
     pub is_syncing_backlog: bool,
 }
@@ -234,6 +237,7 @@ impl Leader {
         Some(FollowerProgress {
             records_behind: position.map(|end| (self.log.log_end.get() - end.get()).max(0)),
             caught_up_at: follower.caught_up_at(),
+            lag: follower.lag(self.log.log_end, self.settings.durability),
             is_syncing_backlog: follower.is_syncing_backlog(self.settings.durability),
         })
     }

@@ -52,6 +52,7 @@ use crate::resources::disk_space::DiskSpace;
 use crate::security::Security;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::history::History;
 use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
@@ -106,6 +107,7 @@ pub(crate) struct Broker {
     // What operators see.
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
+    pub(crate) history: History,
     pub(crate) clients: Clients,
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) refusals: Refusals,

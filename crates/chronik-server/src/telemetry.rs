@@ -4,6 +4,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod log_levels;
 pub(crate) mod log_metrics;
 pub(crate) mod log_once;

@@ -19,7 +19,7 @@ pub enum ChronikVersion {
     ///
     /// - The cleaner and removal offsets in replica and range fetches.
     /// - The peer message that reads a voter's clock, and the owner in a value of `__transaction_state`.
-    /// - The peer messages of console sessions.
+    /// - The peer messages of console sessions, and the console's requests for a node's history.
     /// - The peer message that reads log ends, and the controller requests that elect by them, recreate
     ///   partitions, and shrink partitions for a removal.
     Maintenance = 6,

@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_console::{LoginError, Mode, NodeRequest, Options, Parts, Report};
+use chronik_console::{
+    AclOperation, LoginError, Mode, NodeRequest, Options, Parts, Report, Resource,
+};
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
 use chronik_settings::NodeConfig;
@@ -103,6 +105,14 @@ impl chronik_console::User for User {
         self.0.begin_session()
     }
 
+    fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        self.0.may(operation, resource)
+    }
+
+    fn may_create_some_topic(&self) -> bool {
+        self.0.may_create_some_topic()
+    }
+
     fn node_id(&self) -> NodeId {
         self.0.node_id()
     }
@@ -118,6 +128,8 @@ impl chronik_console::User for User {
             NodeRequest::Report(Report::Clients) => ConsoleRequest::Clients,
             NodeRequest::Report(Report::Denials) => ConsoleRequest::Denials,
             NodeRequest::Report(Report::Followers) => ConsoleRequest::Followers,
+            NodeRequest::Report(Report::TrafficHistory) => ConsoleRequest::TrafficHistory,
+            NodeRequest::Report(Report::GroupHistory(group)) => ConsoleRequest::GroupHistory(group),
         };
         self.0.send(to, request)
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::Outcome;
 use super::super::connection::Target;
 use super::super::output::{Output, size};
-use super::operate::plan::{counted, move_cells, move_json, page};
+use super::operate::plan::{counted, move_cells, page};
 use super::operate::{self, Goal, Mode, Waiter, flag, json_flag, move_options, wait_options};
 use super::{address, connect_to, explain_existing};
 
@@ -199,7 +199,7 @@ fn text(operations: &Operations) -> String {
 
 fn json(operations: &Operations) -> Value {
     let moves = operations.moves.iter().map(|progress| {
-        let mut value = move_json(&progress.planned);
+        let mut value = progress.planned.json();
         value["cause"] = json!(progress.cause);
         value["started"] = json!(progress.started);
         value["copied_bytes"] = json!(progress.copied_bytes);

@@ -117,7 +117,7 @@ pub(crate) async fn run(
         (None, None) => Ok(()),
     };
     if as_json {
-        let mut report = plan::json(&plan);
+        let mut report = plan.json();
         report["operation"] = json!(name(operation));
         report["node"] = json!(operation.node().map(NodeId::get));
         report["dry_run"] = json!(dry_run);

@@ -261,10 +261,11 @@ impl Seen {
         if let Some(voters) = Voters::of(overview) {
             text += &format!("quorum: {}\n", voters.text());
         }
-        let topics = overview.topics.values();
-        let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
-        let topics = overview.topics.len();
+        let (topics, partitions) = self.0.topic_counts(false);
         text += &format!("topics: {topics}, partitions: {partitions}\n");
+        if let (topics @ 1.., partitions) = self.0.topic_counts(true) {
+            text += &format!("internal topics: {topics}, partitions: {partitions}\n");
+        }
         if let Some(operations) = overview.operations.as_ref().filter(|o| !o.moves.is_empty()) {
             text += &format!("moves: {}\n", moves::summary(&operations.moves));
         }

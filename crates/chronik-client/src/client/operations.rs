@@ -3,6 +3,7 @@
 //! Any node serves them, so a request goes on to the next node if one is unreachable, has no
 //! controller, or is too old. If all are too old, or are Kafka, the error is [`ClientError::Version`].
 
+mod json;
 mod operation;
 mod state;
 

@@ -45,6 +45,14 @@ impl Status {
         })
     }
 
+    /// The number of internal topics and of their partitions, or the same of all other topics.
+    pub fn topic_counts(&self, internal: bool) -> (usize, usize) {
+        let topics = self.overview.topics.values();
+        let topics = topics.filter(|topic| topic.internal == internal);
+        let partitions = topics.clone().map(|topic| topic.partitions.len()).sum();
+        (topics.count(), partitions)
+    }
+
     /// The output of `chronik cluster status --json`.
     pub fn json(&self) -> Value {
         let quorum = self.overview.quorum.as_ref().ok();
@@ -73,6 +81,7 @@ impl Status {
         let nodes = self.overview.nodes.iter();
         let nodes: Vec<_> = nodes.map(|(id, node)| self.node_json(*id, node)).collect();
         let topics = self.overview.topics.values();
+        let (internal_topics, internal_partitions) = self.topic_counts(true);
         json!({
             "cluster_id": self.overview.cluster_id,
             "healthy": self.health.is_good(),
@@ -86,8 +95,10 @@ impl Status {
             "nodes": nodes,
             "topics": self.overview.topics.len(),
             "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
+            "internal_topics": internal_topics,
+            "internal_partitions": internal_partitions,
             "open_transactions": self.overview.transactions.iter().map(OpenTransaction::json).collect::<Value>(),
-            "unhealthy_partitions": self.health.partitions.iter().map(partition_json).collect::<Vec<_>>(),
+            "unhealthy_partitions": self.health.partitions.iter().map(Ailing::json).collect::<Vec<_>>(),
         })
     }
 
@@ -137,20 +148,23 @@ pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
     (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())
 }
 
-fn partition_json(ailing: &Ailing) -> Value {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
-    let missing = ailing.missing.iter();
-    let missing = missing.map(|(id, why)| json!({ "node": id.get(), "why": why }));
-    json!({
-        "topic": ailing.topic,
-        "partition": ailing.partition.get(),
-        "state": ailing.state.to_string(),
-        "leader": ailing.known.leader.map(NodeId::get),
-        "replicas": ids(&ailing.known.replicas),
-        "isr": ids(&ailing.known.isr),
-        "eligible_leaders": ids(&ailing.known.elr),
-        "min_isr": ailing.known.min_isr,
-        "missing": missing.collect::<Vec<_>>(),
-        "command": ailing.command,
-    })
+impl Ailing {
+    /// An item of `unhealthy_partitions`.
+    pub fn json(&self) -> Value {
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
+        let missing = self.missing.iter();
+        let missing = missing.map(|(id, why)| json!({ "node": id.get(), "why": why }));
+        json!({
+            "topic": self.topic,
+            "partition": self.partition.get(),
+            "state": self.state.to_string(),
+            "leader": self.known.leader.map(NodeId::get),
+            "replicas": ids(&self.known.replicas),
+            "isr": ids(&self.known.isr),
+            "eligible_leaders": ids(&self.known.elr),
+            "min_isr": self.known.min_isr,
+            "missing": missing.collect::<Vec<_>>(),
+            "command": self.command,
+        })
+    }
 }

@@ -17,7 +17,7 @@ use super::{Call, Outcome};
 use crate::cluster::{NODE_TIMEOUT, Place, Position, Topics, Unavailable};
 
 /// How a coordinator begins the event of a rebalance; the reason follows.
-const REBALANCE_STARTED: &str = "rebalance started: ";
+pub(super) const REBALANCE_STARTED: &str = "rebalance started: ";
 
 /// All groups, or those that read the topic in the query.
 pub(super) async fn list(call: &Call) -> Outcome {
@@ -61,6 +61,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             "coordinator": group.coordinator.get(),
             "members": described.map(|group| group.members.len()),
             "last_rebalance": last_rebalance,
+            "recent_rebalances": described.map(|group| super::rebalances::recent(call, group)),
             "topics": topic_names(partitions.iter().flatten()),
             "lag": partitions.as_deref().and_then(lag::total),
         })

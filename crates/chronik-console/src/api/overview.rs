@@ -1,9 +1,12 @@
 //! The user's session, the cluster's health, and the counters behind the charts.
 
+mod causes;
+
+use chronik_client::MoveProgress;
 use chronik_client::health::{Health, Overview, Status};
 use serde_json::{Value, json};
 
-use super::{Call, Outcome, node_ids};
+use super::{Call, Outcome};
 use crate::cluster::{Unavailable, describe_error};
 use crate::error::ApiError;
 use crate::node::Report;
@@ -41,27 +44,27 @@ async fn status(call: &Call) -> Result<Status, ApiError> {
 pub(super) async fn cluster(call: &Call) -> Outcome {
     let mut status = Box::pin(status(call)).await?;
     let unhealthy = status.health.partitions.len();
+    let partition_causes = causes::of_partitions(&status.health.partitions);
     status.health.partitions.truncate(LISTED_MAX);
-    let operations = status.overview.operations.iter();
-    let mut moves: Vec<_> = operations.flat_map(|all| &all.moves).collect();
-    moves.sort_by_key(|progress| !progress.started);
-    let moves = moves.into_iter().take(LISTED_MAX).map(|progress| {
-        json!({
-            "topic": progress.planned.topic,
-            "partition": progress.planned.partition.get(),
-            "from": node_ids(&progress.planned.from),
-            "to": node_ids(&progress.planned.to),
-            "bytes": progress.planned.bytes,
-            "copied_bytes": progress.copied_bytes,
-            "cause": progress.cause,
-            "started": progress.started,
-            "stall": progress.stall,
-        })
-    });
+    let operations = status.overview.operations.as_ref();
+    let moves = operations.map_or(&[][..], |operations| &operations.moves);
+    let mut listed: Vec<_> = moves.iter().collect();
+    listed.sort_by_key(|progress| !progress.started);
     let mut page = status.json();
     page["unhealthy_partition_count"] = unhealthy.into();
-    page["move_list"] = moves.collect();
+    page["partition_causes"] = partition_causes;
+    page["move_list"] = listed.into_iter().take(LISTED_MAX).map(move_json).collect();
+    page["move_groups"] = causes::of_moves(moves);
     Ok(page)
+}
+
+fn move_json(progress: &MoveProgress) -> Value {
+    let mut json = progress.planned.json();
+    json["copied_bytes"] = progress.copied_bytes.into();
+    json["cause"] = progress.cause.as_str().into();
+    json["started"] = progress.started.into();
+    json["stall"] = progress.stall.as_deref().into();
+    json
 }
 
 pub(super) async fn traffic(call: &Call) -> Outcome {

@@ -1,5 +1,7 @@
 //! Topics: the list, one topic's partitions and configuration, and changes.
 
+mod health;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ConfigChange, IfMissing, NewTopic, Partition};
@@ -9,6 +11,7 @@ use m::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::health::{TopicHealth, replica_details};
 use super::{Call, Outcome, node_ids};
 use crate::cluster::{Place, Position, Topics, Unavailable};
 use crate::error::ApiError;
@@ -28,25 +31,28 @@ pub(super) async fn list(call: &Call) -> Outcome {
         .cluster
         .offsets(&topics, Position::End, &mut unavailable)
         .await;
+    let details = replica_details(call, &topics).await;
     let items = topics.iter().map(|(name, topic)| {
         let (mut records, mut bytes) = (Some(0), Some(0));
         let mut place = (name.clone(), PartitionId::new(0));
         for (id, partition) in &topic.partitions {
             place.1 = *id;
             let bounds = starts.get(&place).zip(ends.get(&place));
-            records = records.zip(bounds).map(|(sum, (start, end))| sum + (end - start).max(0));
+            records = records
+                .zip(bounds)
+                .map(|(sum, (start, end))| sum + (end - start).max(0));
             let size = leader_bytes(&sizes, &place, partition);
             bytes = bytes.zip(size).map(|(sum, size)| sum + size);
         }
-        let partitions = || topic.partitions.values();
-        let is_led = |partition: &&Partition| partition.leader.is_some();
+        let health = TopicHealth::of(topic, details.get(name));
         json!({
             "name": name,
             "internal": topic.internal,
             "partitions": topic.partitions.len(),
-            "replication_factor": partitions().map(|p| p.replicas.len()).min().unwrap_or(0),
-            "offline": partitions().filter(|p| !is_led(p)).count(),
-            "under_replicated": partitions().filter(is_led).filter(|p| p.isr.len() < p.replicas.len()).count(),
+            "replication_factor": health.replication_factor.unwrap_or(0),
+            "offline": health.offline,
+            "under_replicated": health.under_replicated,
+            "under_min_isr": health.under_min_isr,
             "records": records,
             "bytes": bytes,
         })
@@ -77,14 +83,20 @@ pub(super) async fn describe(call: &Call) -> Outcome {
     let ends = cluster
         .offsets(&topics, Position::End, &mut unavailable)
         .await;
+    let (details, running) = (replica_details(call, &topics).await, cluster.nodes());
+    let details = details.get(name);
     let partitions = topic.partitions.iter().map(|(id, partition)| {
         let place = (name.clone(), *id);
+        let detail = details.and_then(|topic| topic.partitions.get(id));
+        let down = partition.replicas.iter().filter(|n| !running.contains(n));
         json!({
             "partition": id.get(),
             "leader": partition.leader.map(NodeId::get),
             "leader_epoch": partition.leader_epoch.map(|epoch| epoch.get()),
             "replicas": node_ids(&partition.replicas),
             "isr": node_ids(&partition.isr),
+            "adding_replicas": node_ids(detail.map_or(&[][..], |detail| &detail.adding)),
+            "fenced_replicas": down.map(|node| node.get()).collect::<Value>(),
             "log_start_offset": starts.get(&place),
             "last_stable_offset": stable.get(&place),
             "high_watermark": ends.get(&place),
@@ -95,6 +107,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         "name": name,
         "id": topic.id.map(|id| id.to_string()),
         "internal": topic.internal,
+        "replication_factor": TopicHealth::of(&topic, details).replication_factor.unwrap_or(0),
         "operations": operations.get(name).cloned().unwrap_or_default(),
         "partitions": partitions.collect::<Value>(),
         "unavailable": unavailable.json(),

@@ -17,6 +17,7 @@ import { SessionContext, useSession } from "./session";
 import "./style.css";
 import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
 import { DONE, Options } from "./ui/dialog";
+import { WithRights } from "./ui/rights";
 
 const THEME = "chronik.theme";
 /** `g` and then a section's first letter opens it. */
@@ -50,7 +51,9 @@ function App(): JSX.Element | null {
     <SessionContext.Provider value={session.data}>
       <Sidebar />
       <main>
-        <Page />
+        <WithRights>
+          <Page />
+        </WithRights>
       </main>
       <Toast />
     </SessionContext.Provider>

@@ -48,6 +48,11 @@ export const sentence = (text: string): string =>
 /** `TRANSACTIONAL_ID` as `Transactional id`. */
 export const word = (name: string): string => name.charAt(0) + name.slice(1).toLowerCase().replaceAll("_", " ");
 
+/** The sum of values, marked as a lower bound if some are unknown. */
+export function atLeast(values: Maybe[], format: (total: number) => string): string {
+  return `${values.some((value) => value == null) ? "≥ " : ""}${format(sum(values, (value) => value))}`;
+}
+
 export function sum<T>(items: T[], value: (item: T) => Maybe): number {
   return items.reduce((total, item) => total + (value(item) ?? 0), 0);
 }

@@ -37,6 +37,28 @@ const session = object({
   version: string,
 });
 
+const right = (action: string) => about(`${action}: null if allowed, else the reason why not.`, maybeString);
+const rights = about(
+  "As the node that serves the console decides now. A topic's or a group's actions need its query parameter.",
+  object(
+    {
+      create_topic: right("Creating a topic of at least one name"),
+      operate: right("Cluster operations"),
+      change_users: right("Changing users"),
+      change_acls: right("Changing ACLs"),
+      change_quotas: right("Changing quotas"),
+    },
+    {
+      produce: right("Producing to the topic"),
+      add_partitions: right("Adding partitions"),
+      configure_topic: right("Changing the topic's configuration"),
+      delete_topic: right("Deleting the topic"),
+      reset_offsets: right("Resetting the group's offsets"),
+      delete_group: right("Deleting the group"),
+    },
+  ),
+);
+
 const node = object({
   node: integer,
   address: maybeString,
@@ -44,6 +66,7 @@ const node = object({
   state: string,
   role: maybeString,
   metadata_behind: maybeInteger,
+  heard_ms_ago: maybeInteger,
   disk_total_bytes: maybeInteger,
   disk_usable_bytes: maybeInteger,
   version: maybeString,
@@ -53,6 +76,8 @@ const node = object({
   leaders: maybeInteger,
 });
 
+const missingReplicas = array(object({ node: integer, why: string }));
+
 const unhealthyPartition = object({
   topic: string,
   partition: integer,
@@ -60,21 +85,69 @@ const unhealthyPartition = object({
   leader: maybeInteger,
   replicas: nodes,
   isr: nodes,
-  missing: array(object({ node: integer, why: string })),
+  missing: missingReplicas,
   command: maybeString,
 });
 
-const move = object({
-  topic: string,
-  partition: integer,
-  from: nodes,
-  to: nodes,
+const partitionCause = object({
+  state: string,
+  missing: about("The replicas at fault.", missingReplicas),
+  has_no_other_replica: about("Only offline partitions have this set.", boolean),
+  allows_unclean_election: boolean,
+  count: integer,
+  topic_count: integer,
+  topics: about("The first 100.", array(string)),
+  partitions: about("The first 100.", array(unhealthyPartition)),
+});
+
+const plannedMove = { topic: string, partition: integer, from: nodes, to: nodes, bytes: integer };
+const move = object({ ...plannedMove, copied_bytes: integer, cause: string, started: boolean, stall: maybeString });
+
+const moveGroup = object({
+  cause: string,
+  state: choice("stalled", "running", "queued"),
+  stall: maybeString,
+  count: integer,
   bytes: integer,
   copied_bytes: integer,
-  cause: string,
-  started: boolean,
-  stall: maybeString,
+  moves: about("The first 100.", array(move)),
 });
+
+const operation = object(
+  { operation: choice("drain", "undrain", "maintenance-on", "maintenance-off", "rebalance", "cancel-moves") },
+  {
+    node: about("Required for a drain and for maintenance.", integer),
+    topic: about("Cancels only the moves of this topic.", string),
+    partition: about("Cancels only the move of this partition of the topic.", integer),
+  },
+);
+
+const load = object({ replicas: integer, leaders: integer, bytes: integer });
+const plan = object(
+  {
+    refusal: about("Why a dry run's operation would be refused.", maybeString),
+    move_count: about("The moves that the operation adds or cancels.", integer),
+    bytes: integer,
+    moves: about("The first 500.", array(object(plannedMove))),
+    nodes: array(
+      object({
+        node: integer,
+        before: load,
+        after: load,
+        disk_total_bytes: maybeInteger,
+        disk_usable_bytes_after: maybeInteger,
+      }),
+    ),
+    unplaced_count: integer,
+    unplaced: about("The first 500.", array(object({ topic: string, partition: integer, reason: string }))),
+  },
+  {
+    maintenance: about(
+      "Only in a dry run of maintenance.",
+      object({ leaderships_moved: integer, leaderships_kept: integer, restart_blockers: array(string) }),
+    ),
+  },
+);
 
 const cluster = about(
   "The output of `chronik cluster status --json`, with at most 500 unhealthy partitions and moves.",
@@ -89,9 +162,13 @@ const cluster = about(
     ),
     moves: nullable(object({ count: integer, stalled: integer, bytes: integer, copied_bytes: integer })),
     move_list: array(move),
+    move_groups: about("At most 50, the stalled ones first.", array(moveGroup)),
     nodes: array(node),
-    topics: integer,
-    partitions: integer,
+    topics: about("Including the internal ones.", integer),
+    partitions: about("Including those of internal topics.", integer),
+    internal_topics: integer,
+    internal_partitions: integer,
+    partition_causes: about("All unhealthy partitions by cause: at most 50, the worst first.", array(partitionCause)),
     unhealthy_partitions: array(unhealthyPartition),
     unhealthy_partition_count: integer,
   }),
@@ -110,6 +187,23 @@ const counters = object({
   ),
 });
 
+const trafficHistory = object({
+  interval_ms: integer,
+  items: about(
+    "The sum of the nodes' traffic in each interval, the newest first.",
+    array(
+      object({
+        produced_bytes: integer,
+        produced_records: integer,
+        fetched_bytes: integer,
+        produce_latency: about("Cumulative counts, for the bounds of GET /traffic.", array(integer)),
+      }),
+    ),
+  ),
+  nodes: about("How many of the intervals each node has.", array(object({ node: integer, intervals: integer }))),
+  unavailable,
+});
+
 const listedTopic = object({
   name: string,
   internal: boolean,
@@ -117,6 +211,7 @@ const listedTopic = object({
   replication_factor: integer,
   offline: integer,
   under_replicated: integer,
+  under_min_isr: about("Of the under-replicated partitions; 0 without Describe on the cluster.", integer),
   records: about("End offsets minus start offsets; null if a leader did not respond.", maybeInteger),
   bytes: about("The leaders' replicas; null without Describe on the cluster.", maybeInteger),
 });
@@ -125,6 +220,7 @@ const topic = object({
   name: string,
   id: maybeString,
   internal: boolean,
+  replication_factor: integer,
   operations: array(string),
   partitions: array(
     object({
@@ -133,6 +229,8 @@ const topic = object({
       leader_epoch: maybeInteger,
       replicas: nodes,
       isr: nodes,
+      adding_replicas: about("Those that a move adds; empty without Describe on the cluster.", nodes),
+      fenced_replicas: nodes,
       log_start_offset: maybeInteger,
       last_stable_offset: maybeInteger,
       high_watermark: maybeInteger,
@@ -194,6 +292,8 @@ const scan = object({
   read_bytes: integer,
 });
 
+const RECENT_REBALANCES = "Those that began in the last 15 minutes, counted up to 10.";
+
 const listedGroup = object({
   name: string,
   state: string,
@@ -202,6 +302,7 @@ const listedGroup = object({
   members: maybeInteger,
   topics: array(string),
   lag: maybeInteger,
+  recent_rebalances: about(RECENT_REBALANCES, maybeInteger),
   last_rebalance: nullable(object({ at_ms: integer, what: string })),
 });
 
@@ -228,24 +329,33 @@ const group = object({
     }),
   ),
   events: about("The latest first.", array(object({ at_ms: integer, generation: integer, what: string }))),
+  recent_rebalances: about(RECENT_REBALANCES, integer),
   findings: about("Causes of lag.", array(object({ cause: string, text: string, topic: maybeString }))),
   unavailable,
 });
 
+const groupSample = about(
+  "Sums over the partitions with a committed offset.",
+  object({ age_ms: integer, partitions: integer, lag: integer, high_watermarks: integer, committed_offsets: integer }),
+);
+
 const position = { topic: string, partition: integer, offset: integer };
 const plannedOffset = object({ ...position, committed_offset: maybeInteger, lag: integer, clamped: boolean });
 
-const follower = object({
-  node: about("The leader.", integer),
-  topic: string,
-  partition: integer,
-  follower: integer,
-  fenced: boolean,
-  records_behind: about("Null until the follower has fetched from this leader.", maybeInteger),
-  caught_up_ms_ago: maybeInteger,
-  syncing_backlog: boolean,
-  throttled: boolean,
-});
+const follower = object(
+  {
+    node: about("The leader.", integer),
+    topic: string,
+    partition: integer,
+    follower: integer,
+    fenced: boolean,
+    records_behind: about("Null until the follower has fetched from this leader.", maybeInteger),
+    caught_up_ms_ago: maybeInteger,
+    syncing_backlog: boolean,
+    throttled: boolean,
+  },
+  { being_added: about("Whether a move adds this replica. Nodes of release 0.1 do not report it.", boolean) },
+);
 
 const transaction = object({
   topic: string,
@@ -301,8 +411,8 @@ export interface Route {
   summary: string;
   response: Schema;
   body?: Schema;
-  /** `name` is required, `topic` is a filter. */
-  query?: "name" | "topic";
+  /** `name` is required, `topic` is a filter, and `either` has both as options. */
+  query?: "name" | "topic" | "either";
   /** Whether it is refused while the console is read-only. */
   change?: true;
 }
@@ -311,11 +421,19 @@ export const routes = {
   "POST /session": { summary: "Log in with Basic credentials or a Bearer token", response: object({ token: string }) },
   "DELETE /session": { summary: "Log out", response: nothing },
   "GET /session": { summary: "The user and its rights", response: session },
+  "GET /rights": {
+    summary: "The actions that the user may take, also on a topic, and on the group `name`",
+    query: "either",
+    response: rights,
+  },
   "GET /cluster": { summary: "Health, nodes, quorum and moves", response: cluster },
+  "POST /operations/preview": { summary: "The dry run of a cluster operation", body: operation, response: plan },
+  "POST /operations": { summary: "Start a cluster operation", change: true, body: operation, response: plan },
   "GET /traffic": {
     summary: "Each node's counters since its start",
     response: object({ nodes: array(counters), unavailable }),
   },
+  "GET /traffic/history": { summary: "The traffic of the last hour", response: trafficHistory },
   "GET /topics": { summary: "List topics", response: partial(listedTopic) },
   "POST /topics": {
     summary: "Create a topic",
@@ -352,6 +470,11 @@ export const routes = {
   },
   "GET /groups": { summary: "List groups with their lag", query: "topic", response: partial(listedGroup) },
   "GET /group": { summary: "A group's members, lag, events and causes of lag", query: "name", response: group },
+  "GET /group/history": {
+    summary: "A group's lag in the last hour, the oldest sample first",
+    query: "name",
+    response: partial(groupSample),
+  },
   "DELETE /group": { summary: "Delete a group without members", query: "name", change: true, response: nothing },
   "POST /group/reset-preview": {
     summary: "Compute new offsets for a group, without committing them",
@@ -423,7 +546,9 @@ export function document(): object {
     const [method = "", path = ""] = name.split(" ");
     const parameters = [
       path.includes("{topic}") && { name: "topic", in: "path", required: true, schema: string },
-      route.query && { name: route.query, in: "query", required: route.query === "name", schema: string },
+      ...(route.query === "either" ? ["topic", "name"] : [route.query]).map(
+        (query) => query && { name: query, in: "query", required: route.query === "name", schema: string },
+      ),
     ];
     paths[path] = {
       ...paths[path],

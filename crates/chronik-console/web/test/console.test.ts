@@ -328,11 +328,12 @@ test("a move is shown with its progress", async () => {
   for (let batch = 0; batch < 8; batch++)
     await producer.send({ topic: "single", messages: [{ partition: 0, value: "x".repeat(500_000) }] });
   await cluster.command("topic", "alter", "single", "--replication-factor", "2");
+  await page.locator("summary", { hasText: "running" }).click();
   const move = page
     .getByRole("row")
     .filter({ hasText: "single-0" })
     .filter({ hasText: /of 3.8 MiB/ });
-  await move.getByText("Running").scrollIntoViewIfNeeded();
+  await move.scrollIntoViewIfNeeded();
   await tab.shoot("moves");
 });
 

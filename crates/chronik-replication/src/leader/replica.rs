@@ -157,6 +157,21 @@ impl Replica {
         }
     }
 
+    /// See [`super::FollowerProgress::lag`].
+    pub(super) fn lag(&self, log_end: Offset, durability: Durability) -> Option<(i64, Instant)> {
+        let Progress::Behind {
+            caught_up_at,
+            target,
+            target_at,
+        } = self.progress
+        else {
+            return None;
+        };
+        // The first target is the leader's log end when this follower became known.
+        let records = log_end.get() - self.position(durability).unwrap_or(target).get();
+        (records > 0).then_some((records, caught_up_at.unwrap_or(target_at)))
+    }
+
     /// Whether it held everything at some moment within `limit` before `now`.
     pub(super) fn is_within(&self, limit: Duration, now: Instant) -> bool {
         match self.progress {

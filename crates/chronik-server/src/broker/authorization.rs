@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::{
-    AclOperation, Action, Resource, Ruling, authorize, authorize_any_topic_write,
+    AclOperation, Action, PatternType, Permission, Resource, ResourceType, Ruling,
+    WILDCARD_PRINCIPAL, authorize, authorize_any_topic_write,
 };
 use chronik_settings::authorization::SUPER_USERS;
 use chronik_types::{ErrorCode, Principal};
@@ -78,6 +79,24 @@ impl Broker {
             (self.is_unrestricted(principal) || self.has_current_acls(&image))
                 && authorize_any_topic_write(config, image.acls(), principal, caller.peer.ip())
         })
+    }
+
+    /// Whether the caller may create a topic of at least one name. It reads all ACLs.
+    pub(crate) fn may_create_some_topic(&self, caller: Caller<'_>) -> bool {
+        let may_create = |name: &str| self.may(caller, AclOperation::Create, Resource::topic(name));
+        let image = self.image();
+        let mut grants = image.acls().iter().filter(|acl| {
+            acl.resource_type == ResourceType::Topic
+                && [caller.principal.as_str(), WILDCARD_PRINCIPAL].contains(&acl.principal.as_str())
+                && acl.permission == Permission::Allow
+                && matches!(acl.operation, AclOperation::Create | AclOperation::All)
+        });
+        // No topic name has a space, so it stands for the names that no narrower ACL covers.
+        may_create(" ")
+            || grants.any(|acl| match acl.pattern_type {
+                PatternType::Literal => may_create(&acl.name),
+                PatternType::Prefixed => may_create(&format!("{} ", acl.name)),
+            })
     }
 
     /// Warns if ACLs or super users exist while this node has no authorizer to apply them.

@@ -1,12 +1,14 @@
 //! Requests that the console makes for its user, on this node or through the internal listener.
 //!
 //! ```text
-//! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request
+//! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request,
+//!           and for kind 6 a group id as a string
 //! response: a Kafka response, or the JSON of a report
 //! ```
 //! Kafka messages have no size prefix. The serving node admits each one as it would on a client listener,
 //! with the user's principal and address, so its ACLs, quotas and audit log apply.
-//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests.
+//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests, and
+//! kinds 5 and 6 need level 6.
 
 mod reports;
 
@@ -43,6 +45,10 @@ pub enum ConsoleRequest {
     Denials,
     /// The followers that are out of sync, of the partitions that the node leads.
     Followers,
+    /// The traffic in each interval of the last hour.
+    TrafficHistory,
+    /// A group's lag and offsets in the last hour.
+    GroupHistory(String),
 }
 
 /// A request with the user that it is made for.
@@ -67,6 +73,13 @@ impl Forwarded {
         if level_max(broker) < ChronikVersion::Transactions as i16 {
             return Err("the node runs a version without the console".to_owned());
         }
+        let is_history = matches!(
+            self.request,
+            ConsoleRequest::TrafficHistory | ConsoleRequest::GroupHistory(_)
+        );
+        if is_history && level_max(broker) < ChronikVersion::Maintenance as i16 {
+            return Err("the node runs a version without a history".to_owned());
+        }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;
         let (channel, key) = (Channel::Console, PeerApiKey::Console);
@@ -89,6 +102,10 @@ impl Forwarded {
             ConsoleRequest::Clients => reports::of_cluster(node, caller, reports::clients),
             ConsoleRequest::Denials => reports::denials(node, caller),
             ConsoleRequest::Followers => reports::followers(node, caller),
+            ConsoleRequest::TrafficHistory => {
+                reports::of_cluster(node, caller, reports::traffic_history)
+            }
+            ConsoleRequest::GroupHistory(group) => reports::group_history(node, caller, group),
         };
         Ok(report.to_string().into())
     }
@@ -107,6 +124,11 @@ impl Forwarded {
             ConsoleRequest::Clients => w.u8(2),
             ConsoleRequest::Denials => w.u8(3),
             ConsoleRequest::Followers => w.u8(4),
+            ConsoleRequest::TrafficHistory => w.u8(5),
+            ConsoleRequest::GroupHistory(group) => {
+                w.u8(6);
+                w.str(group);
+            }
         }
         w.bytes.into()
     }
@@ -130,6 +152,8 @@ impl Forwarded {
             2 => ConsoleRequest::Clients,
             3 => ConsoleRequest::Denials,
             4 => ConsoleRequest::Followers,
+            5 => ConsoleRequest::TrafficHistory,
+            6 => ConsoleRequest::GroupHistory(r.str()?),
             _ => return Err(DecodeError::Invalid { what }),
         };
         Ok(Self {
@@ -195,8 +219,12 @@ mod tests {
         };
         assert_eq!(Forwarded::decode(&stored).unwrap(), request);
         assert_eq!(request.encode(), stored);
-        use ConsoleRequest::{Clients, Denials, Followers, Traffic};
-        for (kind, report) in (1..).zip([Traffic, Clients, Denials, Followers]) {
+        let stored = Bytes::from_static(b"\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7\x06\0\0\0\x01g");
+        request.request = ConsoleRequest::GroupHistory("g".to_owned());
+        assert_eq!(Forwarded::decode(&stored).unwrap(), request);
+        assert_eq!(request.encode(), stored);
+        use ConsoleRequest::{Clients, Denials, Followers, Traffic, TrafficHistory};
+        for (kind, report) in (1..).zip([Traffic, Clients, Denials, Followers, TrafficHistory]) {
             request.request = report;
             assert_eq!(request.encode().last(), Some(&kind));
             assert_eq!(Forwarded::decode(&request.encode()).unwrap(), request);

@@ -4,6 +4,7 @@
 //! `login` decides which client may see what. All other paths go to the console, if there is one.
 
 mod connections;
+mod follower_lag;
 pub(crate) mod gateway;
 mod login;
 mod metrics;

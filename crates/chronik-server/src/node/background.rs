@@ -10,8 +10,8 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, cleanup, credentials, liveness_probe, moves, partition_maintenance, repair,
-    retention, scrub, tls_renewal, transaction_markers, vote_offer,
+    alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
+    repair, retention, scrub, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -78,6 +78,9 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));
+    let node = Arc::clone(broker);
+    tasks.spawn("traffic history", history::sample_traffic(node));
+    tasks.spawn("group history", history::sample_groups(Arc::clone(broker)));
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });

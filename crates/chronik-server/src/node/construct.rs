@@ -52,6 +52,7 @@ use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::history::History;
 use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::metrics::Metrics;
 
@@ -358,6 +359,7 @@ fn broker(
         recovery: Arc::new(recovery),
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
+        history: History::default(),
         clients: Clients::default(),
         refusals: Refusals::default(),
         health: setup.health,

@@ -15,6 +15,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use serde_json::{Value, json};
 
+use super::history::TrafficCounters;
 use super::scrape::{PREFIX, Scrape};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
@@ -214,6 +215,26 @@ impl Metrics {
 
     /// The counters behind the console's charts. Latency is cumulative counts by upper bound in seconds.
     pub(crate) fn traffic(&self) -> Value {
+        json!({
+            "produced_bytes": self.produced_bytes.get(),
+            "fetched_bytes": self.fetched_bytes.get(),
+            "connections": self.connections.get(),
+            "produce_latency": self.produce_latency(),
+        })
+    }
+
+    /// The same counters for the history. The records are counted by topic, and are 0 here.
+    pub(crate) fn traffic_counters(&self) -> TrafficCounters {
+        let buckets = self.produce_latency().into_iter();
+        TrafficCounters {
+            produced_bytes: self.produced_bytes.get(),
+            fetched_bytes: self.fetched_bytes.get(),
+            produced_records: 0,
+            produce_latency: buckets.map(|(_, count)| count).collect(),
+        }
+    }
+
+    fn produce_latency(&self) -> Vec<(f64, u64)> {
         // A histogram gives its buckets only to an encoder.
         let (mut registry, mut text) = (Registry::default(), String::new());
         let api = ApiKey::Produce.name();
@@ -226,12 +247,7 @@ impl Metrics {
             // The last bound is infinite, which JSON has as null.
             Some((bound.parse::<f64>().ok()?, count.parse::<u64>().ok()?))
         });
-        json!({
-            "produced_bytes": self.produced_bytes.get(),
-            "fetched_bytes": self.fetched_bytes.get(),
-            "connections": self.connections.get(),
-            "produce_latency": buckets.collect::<Vec<_>>(),
-        })
+        buckets.collect()
     }
 
     /// The page of `/metrics`: these counters, then the values of `scrape`.

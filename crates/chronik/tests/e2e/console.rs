@@ -1,5 +1,6 @@
 //! The console's API over HTTP: its guards, the login, ACLs across nodes, and records.
 
+mod incidents;
 mod sessions;
 
 use base64::Engine;
@@ -269,6 +270,7 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "POST /topics/mine/records",
         "GET /cluster",
         "GET /traffic",
+        "GET /traffic/history",
         "GET /clients",
         "GET /acls",
         "GET /users",

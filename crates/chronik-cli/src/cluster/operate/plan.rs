@@ -1,9 +1,7 @@
-//! An operation's plan as tables and as JSON. A table of partitions is cut after a page; JSON is whole.
+//! An operation's plan as tables. A table of partitions is cut after a page.
 
 pub(crate) use chronik_client::health::counted;
-use chronik_client::{Move, NodeLoad, Plan, PlannedNode, Unplaced};
-use chronik_types::NodeId;
-use serde_json::{Value, json};
+use chronik_client::{Move, PlannedNode, Unplaced};
 
 use crate::output::{node_ids, size, table};
 
@@ -92,46 +90,10 @@ pub(super) fn unplaced_table(unplaced: &[Unplaced]) -> String {
     page(&header, &[1], unplaced.iter().map(row))
 }
 
-pub(crate) fn move_json(planned: &Move) -> Value {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
-    json!({
-        "topic": planned.topic,
-        "partition": planned.partition.get(),
-        "from": ids(&planned.from),
-        "to": ids(&planned.to),
-        "bytes": planned.bytes,
-    })
-}
-
-pub(super) fn json(plan: &Plan) -> Value {
-    let load = |load: NodeLoad| json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes });
-    let nodes = plan.nodes.iter().map(|node| {
-        json!({
-            "node": node.node.get(),
-            "before": load(node.before),
-            "after": load(node.after),
-            "disk_total_bytes": node.disk_after.map(|disk| disk.total),
-            "disk_usable_bytes_after": node.disk_after.map(|disk| disk.usable),
-        })
-    });
-    let unplaced = plan.unplaced.iter().map(|unplaced| {
-        json!({
-            "topic": unplaced.topic,
-            "partition": unplaced.partition.get(),
-            "reason": unplaced.reason,
-        })
-    });
-    json!({
-        "moves": plan.moves.iter().map(move_json).collect::<Vec<_>>(),
-        "bytes": plan.moves.iter().map(|planned| planned.bytes).sum::<u64>(),
-        "nodes": nodes.collect::<Vec<_>>(),
-        "unplaced": unplaced.collect::<Vec<_>>(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use chronik_types::PartitionId;
+    use chronik_client::Plan;
+    use chronik_types::{NodeId, PartitionId};
 
     use super::*;
 
@@ -152,7 +114,7 @@ mod tests {
         assert_eq!(text.lines().count(), ROWS_MAX + 2);
         assert!(text.ends_with("\nand 5 more; --json lists all"), "{text}");
         assert_eq!(total(&plan.moves), "25 moves, 25.0 KiB to copy");
-        assert_eq!(json(&plan)["moves"].as_array().unwrap().len(), 25);
+        assert_eq!(plan.json()["moves"].as_array().unwrap().len(), 25);
         assert_eq!(moves_table(&[]), "");
     }
 }

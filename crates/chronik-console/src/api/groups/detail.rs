@@ -94,6 +94,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         "members": members.collect::<Value>(),
         "partitions": partitions.collect::<Value>(),
         "events": events.collect::<Value>(),
+        "recent_rebalances": crate::api::rebalances::recent(call, &group),
         "findings": findings(&group, &rows),
         "unavailable": unavailable.json(),
     }))

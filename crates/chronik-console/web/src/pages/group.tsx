@@ -1,19 +1,20 @@
 // One group: why it lags, its partitions, its members, and why it rebalanced.
 
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
+import { atLeast, compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
 import { Empty, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
 import { Chart, type Point } from "../ui/chart";
 import { Action } from "../ui/dialog";
+import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
-import { Causes, type Sample, sampled } from "./group/causes";
+import { Causes, type Sample, sampled, withHistory } from "./group/causes";
+import { RebalanceWarning } from "./group/rebalances";
 import { ResetOffsets } from "./group/reset";
 import { GroupState } from "./groups";
-import { PARTITION } from "./overview";
 
 export type Group = Response<"GET /group">;
 
@@ -52,6 +53,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
               label="Delete group"
               title="Delete this group?"
               kind="danger"
+              needs="delete_group"
               confirm={name}
               refusal={refusal}
               submit={remove}
@@ -65,6 +67,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
       <Loaded query={query}>
         {(group) => (
           <>
+            <RebalanceWarning group={group} />
             <Causes group={group} sample={samples.at(-1)} />
             <Figures group={group} samples={samples} />
             <Section title="Partitions">
@@ -82,6 +85,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
             <Section title="Rebalances and events" note="as the current coordinator has seen them">
               <Table
                 rows={group.events}
+                page={10}
                 columns={EVENTS}
                 empty={<Empty title="No events since the coordinator loaded this group" />}
               />
@@ -93,14 +97,26 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
   );
 }
 
-function Figures({ group, samples }: { group: Group; samples: Sample[] }): JSX.Element {
+function Figures({ group, samples: live }: { group: Group; samples: Sample[] }): JSX.Element {
+  const history = useQuery("GET /group/history", 60_000, { name: group.name }).data;
+  const loadedAt = useMemo(Date.now, [history]);
+  // The history has only partitions with a commit, so it would understate this group's lag.
+  const isComparable = group.partitions.every((row) => row.committed_offset !== null || !row.lag);
+  const samples = withHistory(live, isComparable ? (history?.items ?? []) : [], loadedAt);
   const times = group.partitions.flatMap((row) => (row.lag ? (row.lag_ms ?? []) : []));
   const lag = sum(group.partitions, (row) => row.lag);
   const rates = samples.flatMap(({ time, rates }): Point[] => (rates ? [[time, rates.consumed, rates.produced]] : []));
   return (
     <>
       <div class="card stats">
-        <Stat label="Lag" value={count(lag)} note="records" />
+        <Stat
+          label="Lag"
+          value={atLeast(
+            group.partitions.map((row) => (row.high_watermark === null ? null : (row.lag ?? 0))),
+            count,
+          )}
+          note="records"
+        />
         <Stat
           label="Lag in time"
           value={lag === 0 ? "0 s" : times.length > 0 ? duration(Math.max(...times)) : MISSING}

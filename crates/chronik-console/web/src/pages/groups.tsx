@@ -1,12 +1,14 @@
 // The list of consumer groups.
 
-import type { JSX } from "preact";
+import { Fragment, type JSX } from "preact";
 import { type Query, useQuery } from "../api";
 import { count, counted } from "../format";
 import type { Item, Response } from "../openapi";
 import { groupHref } from "../route";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
+import { Name } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { RebalanceBadge, rebalancesOften } from "./group/rebalances";
 
 type Group = Item<"GET /groups">;
 
@@ -22,23 +24,38 @@ const COLUMNS: Column<Group>[] = [
     cell: (group) => <a href={groupHref(group.name)}>{group.name || <i>empty name</i>}</a>,
   },
   {
-    label: "Topics",
-    kind: "wide",
-    cell: ({ topics }) => (
-      <span class="muted">
-        {topics.slice(0, 3).join(", ") + (topics.length > 3 ? ` and ${count(topics.length - 3)} more` : "")}
-      </span>
-    ),
-  },
-  { label: "State", value: (group) => group.state, cell: (group) => <GroupState state={group.state} /> },
-  { label: "Members", kind: "number", value: (group) => group.members },
-  { label: "Coordinator", kind: "number", value: (group) => group.coordinator },
-  {
     label: "Lag",
     kind: "number",
     value: (group) => group.lag,
     cell: ({ lag }) => (lag ? <strong>{count(lag)}</strong> : <span class="muted">{count(lag)}</span>),
   },
+  {
+    label: "Topics",
+    kind: "wide",
+    cell: ({ topics }) => (
+      <span class="muted">
+        {topics.slice(0, 3).map((topic, index) => (
+          <Fragment key={topic}>
+            {index > 0 && ", "}
+            <Name name={topic} />
+          </Fragment>
+        ))}
+        {topics.length > 3 && ` and ${count(topics.length - 3)} more`}
+      </span>
+    ),
+  },
+  {
+    label: "State",
+    value: (group) => group.state,
+    cell: (group) => (
+      <>
+        <GroupState state={group.state} />
+        <RebalanceBadge group={group} />
+      </>
+    ),
+  },
+  { label: "Members", kind: "number", value: (group) => group.members },
+  { label: "Coordinator", kind: "number", value: (group) => group.coordinator },
 ];
 
 export function GroupTable({ query }: { query: Query<Response<"GET /groups">> }): JSX.Element {
@@ -49,7 +66,7 @@ export function GroupTable({ query }: { query: Query<Response<"GET /groups">> })
     <Loaded query={query}>
       {({ items }) => (
         <Table
-          rows={items}
+          rows={items.toSorted((a, b) => Number(rebalancesOften(b)) - Number(rebalancesOften(a)))}
           columns={COLUMNS}
           text={(group) => `${group.name} ${group.state} ${group.topics.join(" ")}`}
           empty={empty}

@@ -1,16 +1,18 @@
-// The cluster's health, traffic, nodes and moves.
+// The cluster's health, traffic, nodes and moves. During an incident, the nodes come before the charts.
 
 import type { JSX } from "preact";
 import { useQuery } from "../api";
 import { count, counted, MISSING, size, sum } from "../format";
 import type { Response } from "../openapi";
-import { href, topicHref } from "../route";
 import { useSession } from "../session";
-import { Badge, Header, Loaded, Message, Meter, Nodes, Notice, Section, Stat } from "../ui/basics";
+import { Badge, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
 import { type Column, Table } from "../ui/table";
+import { Health } from "./overview/health";
+import { Moves } from "./overview/moves";
+import { Operation } from "./overview/operation";
 import { Traffic } from "./traffic";
 
-type Cluster = Response<"GET /cluster">;
+export type Cluster = Response<"GET /cluster">;
 type Node = Cluster["nodes"][number];
 
 export function OverviewPage(): JSX.Element {
@@ -29,27 +31,18 @@ export function OverviewPage(): JSX.Element {
         {(cluster) => (
           <>
             <Health cluster={cluster} />
-            <Figures cluster={cluster} />
-            <Traffic />
-            <Section title="Nodes">
-              <Table rows={cluster.nodes} columns={NODES} empty={null} />
+            {cluster.healthy && <Figures cluster={cluster} />}
+            <Moves key="moves" cluster={cluster} reload={query.reload} />
+            {cluster.healthy && <Traffic nodes={cluster.nodes.map(({ node }) => node)} />}
+            <Section
+              key="nodes"
+              title="Nodes"
+              actions={<Operation request={{ operation: "rebalance" }} onDone={query.reload} />}
+            >
+              <Table rows={worstFirst(cluster.nodes)} columns={nodeColumns(query.reload)} empty={null} page={12} />
             </Section>
-            {!!cluster.moves?.count && (
-              <Section
-                title="Moves"
-                note={`${counted(cluster.moves.count, "partition")}, ${size(cluster.moves.copied_bytes)} of ${size(cluster.moves.bytes)}`}
-              >
-                <Table id="moves" rows={cluster.move_list} columns={MOVES} empty={null} />
-              </Section>
-            )}
-            {cluster.unhealthy_partition_count > 0 && (
-              <Section
-                title="Unhealthy partitions"
-                note={`${count(cluster.unhealthy_partitions.length)} of ${count(cluster.unhealthy_partition_count)}, the worst first`}
-              >
-                <Table id="partitions" rows={cluster.unhealthy_partitions} columns={PARTITIONS} empty={null} />
-              </Section>
-            )}
+            {!cluster.healthy && <Figures cluster={cluster} />}
+            {!cluster.healthy && <Traffic nodes={cluster.nodes.map(({ node }) => node)} />}
           </>
         )}
       </Loaded>
@@ -57,35 +50,10 @@ export function OverviewPage(): JSX.Element {
   );
 }
 
-function Health({ cluster }: { cluster: Cluster }): JSX.Element {
-  const list = (texts: string[]): JSX.Element => (
-    <ul>
-      {texts.map((text) => (
-        <li key={text}>
-          <Message text={text} />
-        </li>
-      ))}
-    </ul>
-  );
-  return (
-    <>
-      {cluster.healthy ? (
-        <Notice tone="good">
-          <strong>Healthy.</strong> Every node is active, and every replica is in sync.
-        </Notice>
-      ) : (
-        <Notice tone="bad">
-          <strong>Not healthy.</strong>{" "}
-          {cluster.unhealthy_partition_count > 0 && (
-            <a href={href(["why", "replicas"])}>Why are replicas out of sync?</a>
-          )}
-          {list(cluster.problems)}
-        </Notice>
-      )}
-      {cluster.warnings.length > 0 && <Notice tone="warn">{list(cluster.warnings)}</Notice>}
-      {cluster.notes.length > 0 && <Notice tone="plain">{list(cluster.notes)}</Notice>}
-    </>
-  );
+function worstFirst(nodes: Node[]): Node[] {
+  const rank = (node: Node): number =>
+    node.state !== "active" ? 0 : node.disk_usable_bytes === 0 ? 1 : node.drain || node.maintenance ? 2 : 3;
+  return nodes.toSorted((a, b) => rank(a) - rank(b));
 }
 
 function Figures({ cluster }: { cluster: Cluster }): JSX.Element {
@@ -93,6 +61,8 @@ function Figures({ cluster }: { cluster: Cluster }): JSX.Element {
   const quorum =
     metadata &&
     `${counted(metadata.voters ?? 0, "voter")}, tolerates ${counted(metadata.failures_tolerated ?? 0, "failure")}`;
+  const internal = cluster.internal_topics > 0 ? `, and ${counted(cluster.internal_topics, "internal topic")}` : "";
+  const withDisk = nodes.filter((node) => node.disk_total_bytes !== null).length;
   return (
     <div class="card stats">
       <Stat
@@ -105,11 +75,15 @@ function Figures({ cluster }: { cluster: Cluster }): JSX.Element {
         value={metadata ? `Node ${metadata.controller}` : "None"}
         note={quorum ?? "the quorum has no leader"}
       />
-      <Stat label="Topics" value={count(cluster.topics)} note={counted(cluster.partitions, "partition")} />
+      <Stat
+        label="Topics"
+        value={count(cluster.topics - cluster.internal_topics)}
+        note={`${counted(cluster.partitions - cluster.internal_partitions, "partition")}${internal}`}
+      />
       <Stat
         label="Disk free"
         value={size(sum(nodes, (node) => node.disk_usable_bytes))}
-        note={`of ${size(sum(nodes, (node) => node.disk_total_bytes))}`}
+        note={`of ${size(sum(nodes, (node) => node.disk_total_bytes))}${withDisk < nodes.length ? ` on ${counted(withDisk, "node")}` : ""}`}
       />
     </div>
   );
@@ -126,8 +100,8 @@ function Disk({ node }: { node: Node }): JSX.Element {
   );
 }
 
-const NODES: Column<Node>[] = [
-  { label: "Node", value: (node) => node.node, cell: (node) => <strong>{node.node}</strong> },
+const nodeColumns = (reload: () => void): Column<Node>[] => [
+  { label: "Node", value: (node) => node.node, cell: (node) => <strong>Node {node.node}</strong> },
   {
     label: "State",
     value: (node) => node.state,
@@ -135,11 +109,7 @@ const NODES: Column<Node>[] = [
       <>
         <Badge tone={node.state === "active" ? "good" : "bad"}>{node.state}</Badge>
         {node.maintenance && <Badge tone="warn">maintenance</Badge>}
-        {node.drain && (
-          <Badge tone="warn">
-            {node.replicas ? `${node.drain}, ${counted(node.replicas, "replica")} left` : node.drain}
-          </Badge>
-        )}
+        {node.drain && <Badge tone="warn">{node.drain}</Badge>}
       </>
     ),
   },
@@ -149,6 +119,7 @@ const NODES: Column<Node>[] = [
     cell: (node) => (
       <>
         <code>{node.address ?? MISSING}</code> {node.rack && <Badge>{node.rack}</Badge>}
+        {node.version && <small>version {node.version}</small>}
       </>
     ),
   },
@@ -160,61 +131,17 @@ const NODES: Column<Node>[] = [
   { label: "Leaders", kind: "number", value: (node) => node.leaders },
   { label: "Replicas", kind: "number", value: (node) => node.replicas },
   { label: "Disk", value: (node) => node.disk_usable_bytes, cell: (node) => <Disk node={node} /> },
-  { label: "Version", value: (node) => node.version },
-];
-
-export const PARTITION: Column<{ topic: string; partition: number }> = {
-  label: "Partition",
-  value: (row) => `${row.topic}-${row.partition}`,
-  cell: (row) => (
-    <a href={topicHref(row.topic, "partitions")}>
-      {row.topic}
-      <span class="muted">-{row.partition}</span>
-    </a>
-  ),
-};
-
-const MOVES: Column<Cluster["move_list"][number]>[] = [
-  PARTITION,
-  { label: "From", cell: (move) => <Nodes nodes={move.from} /> },
-  { label: "To", cell: (move) => <Nodes nodes={move.to} /> },
-  { label: "Cause", value: (move) => move.cause },
   {
-    label: "Progress",
-    cell: (move) => (
-      <Meter share={move.copied_bytes / move.bytes} tone={move.stall ? "warn" : "good"}>
-        {size(move.copied_bytes)} of {size(move.bytes)}
-      </Meter>
-    ),
-  },
-  {
-    label: "State",
-    kind: "wide",
-    cell: (move) => (move.stall ? `Stalled: ${move.stall}` : move.started ? "Running" : "Queued"),
-  },
-];
-
-const PARTITIONS: Column<Cluster["unhealthy_partitions"][number]>[] = [
-  PARTITION,
-  {
-    label: "State",
-    value: (row) => row.state,
-    cell: (row) => <Badge tone={row.state === "under-replicated" ? "warn" : "bad"}>{row.state}</Badge>,
-  },
-  { label: "Leader", value: (row) => row.leader },
-  { label: "Replicas", cell: (row) => <Nodes nodes={row.replicas} inSync={row.isr} /> },
-  {
-    label: "Reason",
-    kind: "wide",
-    cell: (row) => (
+    label: "",
+    kind: "number",
+    cell: ({ node, maintenance, drain }) => (
       <>
-        <Message text={row.missing.map(({ node, why }) => `node ${node} ${why}`).join(", ")} />
-        {row.command && (
-          <>
-            {" "}
-            An unclean election may lose records: <code>{row.command}</code>
-          </>
-        )}
+        <Operation
+          request={{ operation: maintenance ? "maintenance-off" : "maintenance-on", node }}
+          kind="link"
+          onDone={reload}
+        />
+        <Operation request={{ operation: drain ? "undrain" : "drain", node }} kind="link" onDone={reload} />
       </>
     ),
   },

@@ -61,11 +61,19 @@ function Users(): JSX.Element {
             label="Change password"
             title={`Change the password of ${name}`}
             kind="link"
+            needs="change_users"
             submit={(fields) => setPassword(name, fields)}
           >
             {password()}
           </Action>
-          <Action label="Delete" title="Delete this user?" kind="link" confirm={name} submit={() => remove(name)}>
+          <Action
+            label="Delete"
+            title="Delete this user?"
+            needs="change_users"
+            kind="link"
+            confirm={name}
+            submit={() => remove(name)}
+          >
             <p>Its connections are closed. Its ACLs and quotas remain.</p>
           </Action>
         </>
@@ -80,7 +88,7 @@ function Users(): JSX.Element {
   return (
     <>
       <Filter label="Filter users">
-        <Action label="Create user" title="Create a user" kind="primary" submit={create}>
+        <Action label="Create user" title="Create a user" needs="change_users" kind="primary" submit={create}>
           <Field label="Name">
             <input name="name" required />
           </Field>
@@ -147,7 +155,14 @@ function Acls(): JSX.Element {
       label: "",
       kind: "number",
       cell: (acl) => (
-        <Action label="Delete" title="Delete this ACL?" kind="link" confirm={acl.principal} submit={() => remove(acl)}>
+        <Action
+          label="Delete"
+          title="Delete this ACL?"
+          needs="change_acls"
+          kind="link"
+          confirm={acl.principal}
+          submit={() => remove(acl)}
+        >
           <p>
             {word(acl.permission)} {word(acl.operation)} on {word(acl.resource_type).toLowerCase()}{" "}
             <code>{acl.resource}</code> from host {acl.host}.
@@ -162,7 +177,7 @@ function Acls(): JSX.Element {
   return (
     <>
       <Filter label="Filter by principal, operation or resource">
-        <Action label="Add ACL" title="Add an ACL" kind="primary" submit={add}>
+        <Action label="Add ACL" title="Add an ACL" needs="change_acls" kind="primary" submit={add}>
           <AclFields />
         </Action>
       </Filter>
@@ -290,6 +305,7 @@ function Quotas(): JSX.Element {
             label="Edit"
             verb="Save"
             title={`Quota of ${entityName(quota)}`}
+            needs="change_quotas"
             kind="link"
             submit={(fields) => save(quota, fields)}
           >
@@ -298,6 +314,7 @@ function Quotas(): JSX.Element {
           <Action
             label="Delete"
             title="Delete this quota?"
+            needs="change_quotas"
             kind="link"
             confirm={entityName(quota)}
             submit={() => save(quota)}
@@ -310,7 +327,7 @@ function Quotas(): JSX.Element {
   return (
     <>
       <Filter label="Filter quotas">
-        <Action label="Add quota" title="Add a quota" kind="primary" submit={add}>
+        <Action label="Add quota" title="Add a quota" needs="change_quotas" kind="primary" submit={add}>
           <p>
             Name a user, a client id, both, or an address. <code>{DEFAULT_ENTITY}</code> stands for each one that has no
             quota of its own.

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { count, counted, duration, size, sum } from "../format";
+import { atLeast, count, counted, duration, size } from "../format";
 import type { Item, Response } from "../openapi";
 import { href, topicHref } from "../route";
 import { Badge, Filter, Header, Loaded, Nodes, Tabs } from "../ui/basics";
@@ -46,7 +46,14 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
       <Header title={name} parent={["Topics", "topics"]} about={topic && summary(topic)}>
         {topic && (
           <>
-            <Action label="Delete topic" title="Delete this topic?" kind="danger" confirm={name} submit={remove}>
+            <Action
+              label="Delete topic"
+              title="Delete this topic?"
+              kind="danger"
+              needs="delete_topic"
+              confirm={name}
+              submit={remove}
+            >
               <p>All its records are deleted from every node. This cannot be undone.</p>
             </Action>
             <Produce topic={topic} refusal={refusal(topic, "WRITE")} onProduced={afterProduce} />
@@ -66,13 +73,17 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
   );
 }
 
-function summary({ partitions }: Topic): string {
+function summary({ partitions, replication_factor }: Topic): string {
   const hasSizes = partitions.some((partition) => partition.bytes !== null);
   const parts = [
     counted(partitions.length, "partition"),
-    counted(partitions[0]?.replicas.length ?? 0, "replica"),
-    counted(sum(partitions, records), "record"),
-    hasSizes && size(sum(partitions, (partition) => partition.bytes)),
+    counted(replication_factor, "replica"),
+    atLeast(partitions.map(records), (total) => counted(total, "record")),
+    hasSizes &&
+      atLeast(
+        partitions.map((partition) => partition.bytes),
+        size,
+      ),
   ];
   return parts.filter(Boolean).join(" · ");
 }
@@ -80,8 +91,16 @@ function summary({ partitions }: Topic): string {
 function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JSX.Element {
   const state = (row: Partition): JSX.Element => (
     <>
-      {row.leader === null && <Badge tone="bad">offline</Badge>}
-      {row.leader !== null && row.isr.length < row.replicas.length && (
+      {row.leader === null && (
+        <>
+          <Badge tone="bad">offline</Badge>{" "}
+          <a href={href(["overview"])}>
+            {row.fenced_replicas.map((node) => `node ${node} is fenced`).join(", ") || "Why?"}
+          </a>
+        </>
+      )}
+      {row.adding_replicas.length > 0 && <Badge>moving</Badge>}{" "}
+      {row.leader !== null && row.isr.length < row.replicas.length - row.adding_replicas.length && (
         <a href={href(["why", "replicas"], { q: topic.name })}>Why is it out of sync?</a>
       )}{" "}
       {(row.last_stable_offset ?? Infinity) < (row.high_watermark ?? 0) && (
@@ -96,7 +115,7 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
       cell: (row) => <a href={topicHref(topic.name, "records", { partition: row.partition })}>{row.partition}</a>,
     },
     { label: "Leader", value: (row) => row.leader },
-    { label: "Replicas", cell: (row) => <Nodes nodes={row.replicas} inSync={row.isr} /> },
+    { label: "Replicas", cell: (row) => <Nodes nodes={row.replicas} inSync={row.leader === null ? [] : row.isr} /> },
     { label: "", kind: "wide", cell: state },
     { label: "Start offset", kind: "number", value: (row) => row.log_start_offset },
     { label: "Last stable offset", kind: "number", value: (row) => row.last_stable_offset },
@@ -111,15 +130,13 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
   };
   return (
     <>
-      <Table rows={topic.partitions} columns={columns} empty={null} />
+      <Table
+        rows={topic.partitions.toSorted((a, b) => Number(b.leader === null) - Number(a.leader === null))}
+        columns={columns}
+        empty={null}
+      />
       <div class="actions">
-        <Action
-          label="Add partitions"
-          title="Add partitions"
-          refusal={refusal(topic, "ALTER")}
-          confirm={topic.name}
-          submit={add}
-        >
+        <Action label="Add partitions" title="Add partitions" needs="add_partitions" confirm={topic.name} submit={add}>
           <p>Partitions cannot be removed, and existing keys will map to other partitions.</p>
           <Field label="New total" hint={`The topic has ${count(topic.partitions.length)} now.`}>
             <input name="partitions" type="number" min={topic.partitions.length + 1} required />

@@ -11,6 +11,8 @@ import { type Column, Table } from "../ui/table";
 
 type Topic = Item<"GET /topics">;
 
+const severity = (topic: Topic): number => topic.offline * 1e10 + topic.under_min_isr * 1e5 + topic.under_replicated;
+
 const COLUMNS: Column<Topic>[] = [
   {
     label: "Name",
@@ -18,17 +20,24 @@ const COLUMNS: Column<Topic>[] = [
     value: (topic) => topic.name,
     cell: (topic) => (
       <>
-        <a href={topicHref(topic.name)}>{topic.name}</a> {topic.internal && <Badge>internal</Badge>}
+        <a href={topicHref(topic.name, topic.offline > 0 ? "partitions" : "records")}>{topic.name}</a>{" "}
+        {topic.internal && <Badge>internal</Badge>}
       </>
     ),
   },
   {
     label: "Health",
-    value: (topic) => -(topic.offline * 1e6 + topic.under_replicated),
+    value: (topic) => -severity(topic),
     cell: (topic) => {
-      if (topic.offline > 0) return <Badge tone="bad">{topic.offline} offline</Badge>;
-      if (topic.under_replicated > 0) return <Badge tone="warn">{topic.under_replicated} under-replicated</Badge>;
-      return <Badge tone="good">in sync</Badge>;
+      const lagging = topic.under_replicated - topic.under_min_isr;
+      return (
+        <>
+          {topic.offline > 0 && <Badge tone="bad">{topic.offline} offline</Badge>}
+          {topic.under_min_isr > 0 && <Badge tone="bad">{topic.under_min_isr} under min ISR</Badge>}
+          {lagging > 0 && <Badge tone="warn">{lagging} under-replicated</Badge>}
+          {severity(topic) === 0 && <Badge tone="good">in sync</Badge>}
+        </>
+      );
     },
   },
   { label: "Partitions", kind: "number", value: (topic) => topic.partitions },
@@ -37,16 +46,22 @@ const COLUMNS: Column<Topic>[] = [
   { label: "Size", kind: "number", value: (topic) => topic.bytes, cell: (topic) => size(topic.bytes) },
 ];
 
+function summary(all: Topic[]): string {
+  const own = all.filter((topic) => !topic.internal);
+  const partitions = sum(own, (topic) => topic.partitions);
+  const internal = all.length > own.length ? `, and ${counted(all.length - own.length, "internal topic")}` : "";
+  return `${counted(own.length, "topic")}, ${counted(partitions, "partition")}${internal}`;
+}
+
 export function TopicsPage(): JSX.Element {
   const query = useQuery("GET /topics", 5000);
   const [internal, setInternal] = useParameter("internal");
-  const topics = query.data?.items.filter((topic) => internal || !topic.internal);
-  const about =
-    topics &&
-    `${counted(topics.length, "topic")}, ${counted(
-      sum(topics, (topic) => topic.partitions),
-      "partition",
-    )}`;
+  const all = query.data?.items;
+  // An unhealthy internal topic is part of an incident, so it is always listed.
+  const topics = all
+    ?.filter((topic) => internal || !topic.internal || severity(topic) > 0)
+    .sort((a, b) => severity(b) - severity(a));
+  const about = all && summary(all);
   return (
     <>
       <Header title="Topics" about={about ?? "Loading"}>
@@ -88,7 +103,7 @@ function CreateTopic(): JSX.Element {
     return `Created topic ${name}`;
   };
   return (
-    <Action label="Create topic" title="Create a topic" kind="primary" submit={submit}>
+    <Action label="Create topic" title="Create a topic" kind="primary" needs="create_topic" submit={submit}>
       <Field label="Name" hint="Letters, digits, dots, underscores and hyphens.">
         <input name="name" required />
       </Field>

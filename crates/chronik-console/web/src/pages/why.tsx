@@ -4,11 +4,13 @@ import type { JSX } from "preact";
 import { useQuery } from "../api";
 import { ago, count, counted, duration, MISSING, size, sum, word } from "../format";
 import type { Item } from "../openapi";
-import { groupHref, href, topicHref } from "../route";
-import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs } from "../ui/basics";
+import { groupHref, href, topicHref, useParameter } from "../route";
+import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone } from "../ui/basics";
+import { Cause } from "../ui/cause";
+import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { rebalanceCount, rebalancesOften } from "./group/rebalances";
 import { GroupState } from "./groups";
-import { PARTITION } from "./overview";
 
 const TABS = {
   replicas: "Replicas",
@@ -52,31 +54,70 @@ export function WhyPage({ tab }: { tab: string }): JSX.Element {
   );
 }
 
-function reason(row: Item<"GET /replicas">): string {
-  if (row.fenced) return `Node ${row.follower} is fenced: it has stopped, or cannot reach the controller.`;
-  if (row.records_behind === null)
-    return "It has not fetched from this leader. Check its disk, its log, and the network between the two nodes.";
-  if (row.syncing_backlog) return "It is syncing the records that it has replicated.";
-  if (row.records_behind === 0) return "It has caught up, and waits to be added to the ISR.";
-  return row.throttled
-    ? "It is catching up, limited by a replication throttle."
-    : "It is behind the leader. If the gap does not shrink, check its disk and the network.";
-}
+type Follower = Item<"GET /replicas">;
+
+/** When each applies, its label and tone, and its text after the node. The worst is first. */
+const REASONS: [(row: Follower) => boolean, string, Tone, string][] = [
+  [(row) => row.fenced, "fenced", "bad", "is fenced: it has stopped, or cannot reach the controller."],
+  [
+    (row) => row.records_behind === null,
+    "not fetching",
+    "bad",
+    "has not fetched from the leader. Check its disk, its log, and the network between the two nodes.",
+  ],
+  [
+    (row) => !!row.records_behind && !row.syncing_backlog && !row.throttled && !row.being_added,
+    "behind",
+    "warn",
+    "is behind the leader. If the gap does not shrink, check its disk and the network.",
+  ],
+  [(row) => row.syncing_backlog, "syncing", "plain", "is syncing the records that it has replicated."],
+  [(row) => row.records_behind === 0, "caught up", "plain", "has caught up, and waits to be added to the ISR."],
+  [(row) => !!row.being_added, "moving", "plain", "is copying replicas that a move adds."],
+  [() => true, "throttled", "warn", "is catching up, limited by a replication throttle."],
+];
+
+const FOLLOWERS: Column<Follower>[] = [
+  PARTITION,
+  { label: "Leader", value: (row) => row.node },
+  { label: "Records behind", kind: "number", value: (row) => row.records_behind },
+  {
+    label: "Last caught up",
+    kind: "number",
+    value: (row) => row.caught_up_ms_ago,
+    cell: (row) => ago(row.caught_up_ms_ago),
+  },
+];
 
 function Replicas(): JSX.Element {
-  const columns: Column<Item<"GET /replicas">>[] = [
-    PARTITION,
-    { label: "Follower", value: (row) => row.follower },
-    { label: "Leader", value: (row) => row.node },
-    { label: "Records behind", kind: "number", value: (row) => row.records_behind },
-    {
-      label: "Last caught up",
-      kind: "number",
-      value: (row) => row.caught_up_ms_ago,
-      cell: (row) => ago(row.caught_up_ms_ago),
-    },
-    { label: "Reason", kind: "wide", value: reason },
-  ];
+  const words = useParameter("q")[0].toLowerCase().split(/\s+/);
+  const causes = (all: Follower[]): JSX.Element[] => {
+    const items = all
+      .filter((row) => words.every((word) => `${row.topic}-${row.partition}`.toLowerCase().includes(word)))
+      .sort((a, b) => (b.records_behind ?? 0) - (a.records_behind ?? 0));
+    const followers = [...new Set(items.map((row) => row.follower))].sort((a, b) => a - b);
+    return REASONS.flatMap((reason) => {
+      const [, badge, tone, text] = reason;
+      const affected = items.filter((row) => REASONS.find(([applies]) => applies(row)) === reason);
+      return followers.flatMap((follower) => {
+        const rows = affected.filter((row) => row.follower === follower);
+        const behind = sum(rows, (row) => row.records_behind);
+        if (rows.length === 0) return [];
+        return (
+          <Cause
+            key={`${badge} ${follower}`}
+            tone={tone}
+            badge={badge}
+            title={`Node ${follower} ${text}`}
+            note={`${counted(rows.length, "replica")}${behind > 0 ? `, ${counted(behind, "record")} behind` : ""}`}
+            isOpen={rows.length === items.length}
+          >
+            <Table rows={rows} columns={FOLLOWERS} empty={null} page={10} />
+          </Cause>
+        );
+      });
+    });
+  };
   const empty = (
     <Empty title="No leader has a follower that is out of sync">
       Partitions without a leader are on the <a href={href(["overview"])}>overview</a>.
@@ -84,16 +125,17 @@ function Replicas(): JSX.Element {
   );
   return (
     <Loaded query={useQuery("GET /replicas", 3000)}>
-      {({ items }) => (
-        <Table rows={items} columns={columns} text={(row) => `${row.topic}-${row.partition}`} empty={empty} />
-      )}
+      {({ items }) => {
+        const rows = causes(items);
+        const none = items.length === 0 ? empty : <Empty title="Nothing matches the filter" />;
+        return <div class="card causes">{rows.length > 0 ? rows : none}</div>;
+      }}
     </Loaded>
   );
 }
 
 function Rebalances(): JSX.Element {
   const columns: Column<Item<"GET /groups">>[] = [
-    { label: "Time", cell: (row) => ago(row.last_rebalance && Date.now() - row.last_rebalance.at_ms) },
     {
       label: "Group",
       kind: "wide",
@@ -101,6 +143,13 @@ function Rebalances(): JSX.Element {
       cell: (row) => <a href={groupHref(row.name)}>{row.name}</a>,
     },
     { label: "State", value: (row) => row.state, cell: (row) => <GroupState state={row.state} /> },
+    {
+      label: "In 15 min",
+      kind: "number",
+      value: (row) => row.recent_rebalances,
+      cell: (row) => (rebalancesOften(row) ? <Badge tone="warn">{rebalanceCount(row)}</Badge> : rebalanceCount(row)),
+    },
+    { label: "Time", cell: (row) => ago(row.last_rebalance && Date.now() - row.last_rebalance.at_ms) },
     { label: "Latest rebalance", kind: "wide", cell: (row) => row.last_rebalance?.what },
   ];
   const empty = (
@@ -111,7 +160,8 @@ function Rebalances(): JSX.Element {
       {({ items }) => {
         const rows = items
           .filter((row) => row.last_rebalance)
-          .sort((a, b) => (b.last_rebalance?.at_ms ?? 0) - (a.last_rebalance?.at_ms ?? 0));
+          .sort((a, b) => (b.last_rebalance?.at_ms ?? 0) - (a.last_rebalance?.at_ms ?? 0))
+          .sort((a, b) => Number(rebalancesOften(b)) - Number(rebalancesOften(a)));
         return (
           <Table
             rows={rows}

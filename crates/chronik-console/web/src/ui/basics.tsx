@@ -5,6 +5,7 @@ import { useEffect } from "preact/hooks";
 import type { ApiError, Query } from "../api";
 import { sentence } from "../format";
 import { href, useParameter } from "../route";
+import { Refusals } from "./rights";
 
 export type Tone = "good" | "warn" | "bad" | "plain";
 export interface Children {
@@ -72,6 +73,7 @@ export function Header(
         {props.about && <div class="about">{props.about}</div>}
       </div>
       <div class="actions">{props.children}</div>
+      <Refusals />
     </header>
   );
 }
@@ -99,13 +101,17 @@ export function Tabs({
 export function Section({
   title,
   note,
+  actions,
   children,
-}: { title: string; note?: ComponentChildren } & Children): JSX.Element {
+}: { title: string; note?: ComponentChildren; actions?: ComponentChildren } & Children): JSX.Element {
   return (
     <section>
-      <h2>
-        {title} {note && <small>{note}</small>}
-      </h2>
+      <div class="spread">
+        <h2>
+          {title} {note && <small>{note}</small>}
+        </h2>
+        {actions}
+      </div>
       {children}
     </section>
   );

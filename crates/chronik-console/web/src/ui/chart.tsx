@@ -3,11 +3,13 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { dateTime } from "../format";
+import { dateTime, duration } from "../format";
 
 const HEIGHT = 150;
 const SPAN_MS_MIN = 30_000;
-export const POINTS_MAX = 300;
+export const SPAN_MS_MAX = 3_600_000;
+/** A longer time between two points interrupts the lines. */
+const GAP_MS_MIN = 70_000;
 
 /** A time in milliseconds, and one value for each series. */
 export type Point = [number, ...(number | null)[]];
@@ -54,9 +56,9 @@ export function Chart({ title, series, points, format, isBytes }: Props): JSX.El
         {
           ...axis,
           size: 24,
-          space: 80,
+          space: 64,
           grid: { show: false },
-          values: (_, times) => times.map((time) => dateTime(time).slice(11, 19)),
+          values: (_, times, __, ___, step) => times.map((time) => dateTime(time).slice(11, step < 60_000 ? 19 : 16)),
         },
         {
           ...axis,
@@ -90,15 +92,26 @@ export function Chart({ title, series, points, format, isBytes }: Props): JSX.El
       chart.destroy();
     };
   }, []);
+  const drawn = points.flatMap((point, index): Point[] =>
+    point[0] - (points[index - 1] ?? point)[0] > GAP_MS_MIN ? [[point[0] - 1], point] : [point],
+  );
   useEffect(() => {
-    const values = series.map((_, index) => points.map((point) => point[index + 1] ?? null));
-    plot.current?.setData([points.map(([time]) => time), ...values]);
+    const values = series.map((_, index) => drawn.map((point) => point[index + 1] ?? null));
+    plot.current?.setData([drawn.map(([time]) => time), ...values]);
   }, [points]);
-  const shown = points.at(cursor ?? -1);
+  const shown = drawn.at(cursor ?? -1);
+  const span = (points.at(-1)?.[0] ?? 0) - (points[0]?.[0] ?? 0);
   return (
     <figure class="card chart">
       <figcaption>
-        <span>{title}</span>
+        <span class="spread">
+          {title}
+          <small>
+            {cursor !== null && shown
+              ? dateTime(shown[0]).slice(11, 19)
+              : span >= 10_000 && `last ${duration(span < 60_000 ? span : Math.round(span / 60_000) * 60_000)}`}
+          </small>
+        </span>
         <div>
           {series.map((name, index) => (
             <span key={name} class={`series-${index}`}>

@@ -1,10 +1,10 @@
 // Changes: a button, its dialog with a form, and the confirmation afterwards.
 
 import type { ComponentChildren, JSX } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asError } from "../api";
-import { useSession } from "../session";
 import { type Children, Message, Notice } from "./basics";
+import { type Right, useRefusal } from "./rights";
 
 export const DONE = "chronik.done";
 
@@ -37,16 +37,25 @@ export class Fields {
   }
 }
 
+/** What an action would do. */
+export interface DryRun {
+  result: ComponentChildren;
+  isPossible: boolean;
+}
+
 interface Props extends Children {
   label: string;
   title: string;
   /** The label of the submit button, if it differs. */
   verb?: string;
   kind?: "primary" | "danger" | "link";
-  /** Why the user cannot do this. */
+  needs?: Right;
+  /** Why this cannot be done now, apart from rights. */
   refusal?: string | false;
   /** The name that the user must type, for a destructive action. */
   confirm?: string;
+  /** Runs when the dialog opens. The action can be submitted only after it. */
+  dryRun?: () => Promise<DryRun>;
   onClose?: () => void;
   /** Returns the confirmation, or nothing if the dialog has a further step. */
   submit: (fields: Fields) => Promise<string | undefined>;
@@ -55,8 +64,7 @@ interface Props extends Children {
 export function Action(props: Props): JSX.Element {
   // A refresh may give a table row other data, so a row's dialog keeps the props that it opened with.
   const [opened, setOpened] = useState<Props>();
-  const { read_only_reason } = useSession();
-  const refusal = read_only_reason ? `The console is read-only: ${read_only_reason}` : props.refusal || undefined;
+  const refusal = useRefusal(props.label, props.needs, props.refusal);
   const close = (): void => {
     setOpened(undefined);
     props.onClose?.();
@@ -76,7 +84,11 @@ function Dialog(props: Props): JSX.Element {
   const [typed, setTyped] = useState("");
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<string>();
+  const [dryRun, setDryRun] = useState<DryRun>();
   useLayoutEffect(() => dialog.current?.showModal(), []);
+  useEffect(() => {
+    props.dryRun?.().then(setDryRun, (thrown) => setError(asError(thrown).message));
+  }, []);
   const submit = async (form: HTMLFormElement): Promise<void> => {
     setBusy(true);
     setError(undefined);
@@ -93,7 +105,7 @@ function Dialog(props: Props): JSX.Element {
   };
   const isDestructive = props.confirm !== undefined;
   return (
-    <dialog ref={dialog} onClose={props.onClose} aria-label={props.title}>
+    <dialog ref={dialog} class={props.dryRun && "broad"} onClose={props.onClose} aria-label={props.title}>
       <form
         autocomplete="off"
         onSubmit={(event) => {
@@ -103,6 +115,8 @@ function Dialog(props: Props): JSX.Element {
       >
         <h2>{props.title}</h2>
         {props.children}
+        {dryRun?.result}
+        {props.dryRun && !dryRun && !error && <div class="card loading" role="status" aria-label="Planning" />}
         {isDestructive && (
           <Field
             label={
@@ -121,12 +135,12 @@ function Dialog(props: Props): JSX.Element {
         )}
         <div class="actions">
           <button type="button" onClick={() => dialog.current?.close()}>
-            Cancel
+            {props.dryRun ? "Close" : "Cancel"}
           </button>
           <button
             type="submit"
             class={isDestructive ? "primary danger" : "primary"}
-            disabled={isBusy || (isDestructive && typed !== props.confirm)}
+            disabled={isBusy || (!!props.dryRun && !dryRun?.isPossible) || (isDestructive && typed !== props.confirm)}
           >
             {props.verb ?? props.label}
           </button>

@@ -26,12 +26,14 @@ interface Props<T> {
   text?: (row: T) => string;
   /** The URL parameter of the order, where a page has several tables. */
   id?: string;
+  /** The number of rows that are shown at first. */
+  page?: number;
 }
 
-export function Table<T>({ rows, columns, empty, text, id = "sort" }: Props<T>): JSX.Element {
+export function Table<T>({ rows, columns, empty, text, id = "sort", page = PAGE }: Props<T>): JSX.Element {
   const [order, setOrder] = useParameter(id);
   const [filter] = useParameter("q");
-  const [shown, setShown] = useState(PAGE);
+  const [shown, setShown] = useState(page);
   const arranged = useMemo(() => {
     const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
     const kept = rows.filter((row) => !text || words.every((word) => text(row).toLowerCase().includes(word)));
@@ -72,7 +74,7 @@ export function Table<T>({ rows, columns, empty, text, id = "sort" }: Props<T>):
   };
   return (
     <div class="card scroll">
-      <table>
+      <table class="rows">
         <thead>
           <tr>{columns.map(heading)}</tr>
         </thead>
@@ -80,7 +82,7 @@ export function Table<T>({ rows, columns, empty, text, id = "sort" }: Props<T>):
           {arranged.slice(0, shown).map((row, index) => (
             <tr key={index}>
               {columns.map((column) => (
-                <td key={column.label} class={column.kind}>
+                <td key={column.label} class={column.kind} data-label={column.label}>
                   {cell(column, row)}
                 </td>
               ))}

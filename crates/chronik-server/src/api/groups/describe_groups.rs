@@ -2,8 +2,8 @@
 //!
 //! Version notes: v3 authorised operations (KIP-430); v4 static members; v6 an error for a group
 //! that is not there, which older versions call `Dead`.
-//! A tagged field of Chronik's own requests events: all of a single group, or the start of the latest
-//! rebalance of each of several groups, which keeps the response small.
+//! A tagged field of Chronik's own requests events: all of a single group, or the starts of the latest
+//! rebalances of each of several groups, which keeps the response small.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,6 +17,9 @@ use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
+
+/// The most rebalances of each group in a response about several groups.
+const REBALANCES_MAX: usize = 10;
 
 pub(in crate::api) struct DescribeGroups;
 
@@ -90,7 +93,8 @@ async fn add_events(
         if let Ok(mut events) = context.node.groups.events(shard, id).await {
             if !wants_all {
                 let is_start = |event: &GroupEvent| event.what.starts_with("rebalance started");
-                events = Vec::from_iter(events.into_iter().rfind(is_start));
+                events.retain(is_start);
+                events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }
             group.events = Some(events.into_iter().map(event).collect());
         }

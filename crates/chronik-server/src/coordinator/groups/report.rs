@@ -1,5 +1,7 @@
 //! Groups on `/metrics` and `/groups`: counts, members, committed offsets and lag.
 
+mod totals;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -26,6 +26,24 @@ pub(super) fn traffic(node: &Broker) -> Value {
     report
 }
 
+pub(super) fn traffic_history(node: &Broker) -> Value {
+    node.history.traffic.lock().report()
+}
+
+/// The samples are sums over the group's topics, so the list is empty unless the user may describe
+/// the group and all of them.
+pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> Value {
+    let (image, now) = (node.image(), node.env.clock.now());
+    let history = node.history.groups.lock().report(now, group);
+    let may_describe = |resource: Resource<'_>| node.may(caller, AclOperation::Describe, resource);
+    let history = history.filter(|(topics, _)| {
+        let mut topics = topics.iter().map(|id| image.topic_by_id(*id));
+        may_describe(Resource::group(group))
+            && topics.all(|t| t.is_some_and(|t| may_describe(Resource::topic(t.name.as_str()))))
+    });
+    json!({ "items": history.map_or_else(|| json!([]), |(_, items)| items) })
+}
+
 pub(super) fn clients(node: &Broker) -> Value {
     node.clients.report(node.env.clock.now())
 }
@@ -59,6 +77,7 @@ pub(super) fn followers(node: &Broker, caller: Caller<'_>) -> Value {
                 "topic": name,
                 "partition": id.get(),
                 "follower": follower.get(),
+                "being_added": state.changing_replicas()[0].contains(follower),
                 "fenced": !image.is_active(*follower),
                 "records_behind": progress.records_behind,
                 "caught_up_ms_ago": caught_up.map(|at| now.since(at).as_millis() as u64),

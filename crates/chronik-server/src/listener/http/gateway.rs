@@ -11,14 +11,16 @@ use axum::Router;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Token};
 use super::Pages;
 use super::login::{Client, log_in};
-use crate::broker::Broker;
+use crate::broker::{Broker, CONSOLE_LISTENER};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
+use crate::security::audit::Caller;
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::{CredentialSource, Identity};
 use crate::security::sessions::{Grant, Origin, Session, digest, trusted_for_http};
@@ -178,6 +180,26 @@ impl ConsoleUser {
             let token = sessions::begin(&self.node, self.session.clone()?).await;
             Some(token.to_string())
         })
+    }
+
+    /// Whether this node's ACLs allow an operation. A denial is not logged.
+    #[must_use]
+    pub fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        self.node.may(self.caller(), operation, resource)
+    }
+
+    /// Whether this node's ACLs allow creating a topic of at least one name.
+    #[must_use]
+    pub fn may_create_some_topic(&self) -> bool {
+        self.node.may_create_some_topic(self.caller())
+    }
+
+    const fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.identity.principal,
+            peer: self.peer,
+            listener: CONSOLE_LISTENER,
+        }
     }
 
     /// The node that serves the console.

@@ -116,6 +116,7 @@ fn add_replication(scrape: &mut Scrape, node: &Broker) {
     let rebuilding = partitions.iter().filter(|p| p.is_rebuilding()).count();
     let help = "Replicas on this node that are being rebuilt and still have their old log.";
     scrape.gauge("replicas_rebuilding", help, rebuilding);
+    super::follower_lag::add_metrics(scrape, node);
     let help =
         "This node's chronik.moves.bytes.per.second; the largest integer if it is unlimited.";
     scrape.gauge("move_rate_limit_bytes", help, node.move_rate());

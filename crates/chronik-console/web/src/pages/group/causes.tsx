@@ -3,9 +3,10 @@
 import type { JSX } from "preact";
 import { useRef } from "preact/hooks";
 import { compact, counted, duration, sum } from "../../format";
+import type { Item } from "../../openapi";
 import { href, topicHref } from "../../route";
 import { Notice } from "../../ui/basics";
-import { POINTS_MAX } from "../../ui/chart";
+import { SPAN_MS_MAX } from "../../ui/chart";
 import type { Group } from "../group";
 
 type Row = Group["partitions"][number];
@@ -43,12 +44,32 @@ export function sampled(samples: Sample[], group: Group): Sample[] {
   const before = samples.find(
     (sample) => sample.partitions === now.partitions && now.time - sample.time <= RATE_SPAN_MS,
   );
-  if (before && before.time < now.time) {
-    const spanMs = now.time - before.time;
-    const rate = (name: "produced" | "consumed"): number => (Math.max(0, now[name] - before[name]) * 1000) / spanMs;
-    now.rates = { produced: rate("produced"), consumed: rate("consumed"), spanMs };
-  }
-  return [...samples.slice(1 - POINTS_MAX), now];
+  now.rates = before && ratesBetween(before, now);
+  return [...samples.filter(({ time }) => now.time - time <= SPAN_MS_MAX), now];
+}
+
+function ratesBetween(before: Sample, now: Sample): Sample["rates"] {
+  const spanMs = now.time - before.time;
+  if (spanMs <= 0 || before.partitions !== now.partitions) return undefined;
+  const rate = (name: "produced" | "consumed"): number => (Math.max(0, now[name] - before[name]) * 1000) / spanMs;
+  return { produced: rate("produced"), consumed: rate("consumed"), spanMs };
+}
+
+/** Adds the coordinator's samples for the times at which the page took none. */
+export function withHistory(live: Sample[], history: Item<"GET /group/history">[], loadedAt: number): Sample[] {
+  const past = history.map(
+    (item): Sample => ({
+      time: loadedAt - item.age_ms,
+      lag: item.lag,
+      produced: item.high_watermarks,
+      consumed: item.committed_offsets,
+      partitions: item.partitions,
+    }),
+  );
+  const missed = past
+    .map((sample, index) => ({ ...sample, rates: ratesBetween(past[index - 1] ?? sample, sample) }))
+    .filter(({ time }) => !live.some((sample) => Math.abs(sample.time - time) < 5000));
+  return [...missed, ...live].sort((a, b) => a.time - b.time);
 }
 
 /** The assigned partitions that have had unread records and no commit for some time, the largest lag first. */

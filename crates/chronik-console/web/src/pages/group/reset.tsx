@@ -68,6 +68,7 @@ export function ResetOffsets({
       label="Reset offsets"
       title="Reset offsets"
       verb={plan ? "Reset offsets" : "Preview"}
+      needs="reset_offsets"
       refusal={refusal}
       confirm={plan && name}
       submit={submit}

@@ -1,0 +1,35 @@
+// Names of topics and partitions, which must leave space for the other columns.
+
+import type { JSX } from "preact";
+import { topicHref } from "../route";
+import type { Column } from "./table";
+
+const WHOLE_MAX = 28;
+const TAIL = 14;
+
+/** A long name loses its middle, because related topics often differ only at the end. */
+export function Name({ name, suffix }: { name: string; suffix?: string }): JSX.Element {
+  const end = suffix && <span class="muted">{suffix}</span>;
+  return name.length <= WHOLE_MAX ? (
+    <>
+      {name}
+      {end}
+    </>
+  ) : (
+    <span class="name" title={name}>
+      <span>{name.slice(0, -TAIL)}</span>
+      {name.slice(-TAIL)}
+      {end}
+    </span>
+  );
+}
+
+export const PARTITION: Column<{ topic: string; partition: number }> = {
+  label: "Partition",
+  value: (row) => `${row.topic}-${row.partition}`,
+  cell: (row) => (
+    <a href={topicHref(row.topic, "partitions")}>
+      <Name name={row.topic} suffix={`-${row.partition}`} />
+    </a>
+  ),
+};

@@ -1,0 +1,32 @@
+//! Samples the node's traffic and its groups' lag for the console's charts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::broker::Broker;
+use crate::telemetry::history::TrafficCounters;
+
+const GROUPS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Runs until it is aborted.
+pub(crate) async fn sample_traffic(node: Arc<Broker>) {
+    let clock = &node.env.clock;
+    loop {
+        let counters = TrafficCounters {
+            produced_records: node.replicas.traffic().produced_records(),
+            ..node.metrics.traffic_counters()
+        };
+        let next = node.history.traffic.lock().record(clock.now(), counters);
+        clock.sleep_until(next).await;
+    }
+}
+
+/// Runs until it is aborted.
+pub(crate) async fn sample_groups(node: Arc<Broker>) {
+    let clock = &node.env.clock;
+    loop {
+        clock.sleep_until(clock.now() + GROUPS_INTERVAL).await;
+        let totals = node.groups.totals(&node.image()).await;
+        node.history.groups.lock().record(clock.now(), totals);
+    }
+}

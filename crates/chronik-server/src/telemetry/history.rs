@@ -1,0 +1,28 @@
+//! The last hour of this node's traffic and of its groups' lag, for the console's charts.
+//!
+//! Keeps I14: both have a fixed limit. Times are monotonic, and are reported as ages, so that the
+//! nodes' clocks need not agree. Absent: sampling (`tasks/history.rs`), and storage on disk.
+
+mod groups;
+mod traffic;
+
+use std::time::Duration;
+
+use chronik_io::sync::Mutex;
+
+pub(crate) use self::groups::{GROUPS_MAX, GroupHistory, GroupTotals};
+pub(crate) use self::traffic::{TrafficCounters, TrafficHistory};
+
+/// How long a sample is kept.
+const SPAN: Duration = Duration::from_secs(3600);
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) traffic: Mutex<TrafficHistory>,
+    pub(crate) groups: Mutex<GroupHistory>,
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,152 @@
+//! The lag and the offsets of groups that this node has coordinated in the last hour.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use chronik_types::{Instant, TopicId};
+use serde_json::{Value, json};
+
+use super::{SPAN, millis};
+
+pub(crate) const GROUPS_MAX: usize = 500;
+/// An hour at one sample in 30 s.
+const SAMPLES_MAX: usize = 120;
+const NAME_BYTES_MAX: usize = 255;
+const TOPICS_MAX: usize = 100;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct GroupHistory(BTreeMap<String, Series>);
+
+/// Sums over the partitions for which a group has committed an offset.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct GroupTotals {
+    pub(crate) topics: BTreeSet<TopicId>,
+    pub(crate) partitions: u32,
+    pub(crate) lag: i64,
+    pub(crate) high_watermarks: i64,
+    pub(crate) committed_offsets: i64,
+}
+
+#[derive(Default)]
+struct Series {
+    /// Includes the topics of every sample, so that the caller can authorize them.
+    topics: BTreeSet<TopicId>,
+    /// The oldest first; never empty.
+    samples: VecDeque<Sample>,
+}
+
+struct Sample {
+    at: Instant,
+    partitions: u32,
+    lag: i64,
+    high_watermarks: i64,
+    committed_offsets: i64,
+}
+
+impl GroupHistory {
+    /// Adds a sample for the first [`GROUPS_MAX`] groups. A group that is not among them keeps its
+    /// samples for an hour, unless the limit is exceeded: it may be missing only for a moment.
+    pub(crate) fn record(&mut self, now: Instant, groups: Vec<(String, GroupTotals)>) {
+        let fits = |(name, totals): &(String, GroupTotals)| {
+            name.len() <= NAME_BYTES_MAX && totals.topics.len() <= TOPICS_MAX
+        };
+        for (name, totals) in groups.into_iter().filter(fits).take(GROUPS_MAX) {
+            self.0.entry(name).or_default().push(now, totals);
+        }
+        let mut excess = self.0.len().saturating_sub(GROUPS_MAX);
+        self.0.retain(|_, Series { samples, .. }| {
+            samples.retain(|sample| now.since(sample.at) <= SPAN);
+            if excess > 0 && samples.back().is_none_or(|sample| sample.at != now) {
+                excess -= 1;
+                return false;
+            }
+            !samples.is_empty()
+        });
+    }
+
+    /// A group's topics, and its samples as JSON.
+    pub(crate) fn report(&self, now: Instant, group: &str) -> Option<(BTreeSet<TopicId>, Value)> {
+        let series = self.0.get(group)?;
+        let items = series.samples.iter().map(|sample| {
+            json!({
+                "age_ms": millis(now.since(sample.at)),
+                "partitions": sample.partitions,
+                "lag": sample.lag,
+                "high_watermarks": sample.high_watermarks,
+                "committed_offsets": sample.committed_offsets,
+            })
+        });
+        Some((series.topics.clone(), items.collect()))
+    }
+}
+
+impl Series {
+    fn push(&mut self, at: Instant, totals: GroupTotals) {
+        if !self.topics.is_subset(&totals.topics) {
+            self.samples.clear();
+        }
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(Sample {
+            at,
+            partitions: totals.partitions,
+            lag: totals.lag,
+            high_watermarks: totals.high_watermarks,
+            committed_offsets: totals.committed_offsets,
+        });
+        self.topics = totals.topics;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_nanos(seconds * 1_000_000_000)
+    }
+
+    fn group(name: &str, topic: u8) -> (String, GroupTotals) {
+        let totals = GroupTotals {
+            topics: BTreeSet::from([TopicId::new(Uuid::from_bytes([topic; 16]))]),
+            ..GroupTotals::default()
+        };
+        (name.to_owned(), totals)
+    }
+
+    fn samples(history: &GroupHistory, name: &str) -> usize {
+        history.0.get(name).map_or(0, |series| series.samples.len())
+    }
+
+    #[test]
+    fn a_group_keeps_an_hour_of_samples_of_its_current_topics() {
+        let mut history = GroupHistory::default();
+        for tick in 0..200 {
+            history.record(at(tick * 30), vec![group("a", 1), group("b", 1)]);
+        }
+        assert_eq!(samples(&history, "a"), SAMPLES_MAX);
+        history.record(at(6000), vec![group("b", 2)]);
+        assert_eq!(
+            (samples(&history, "a"), samples(&history, "b")),
+            (SAMPLES_MAX, 1)
+        );
+        history.record(at(9601), Vec::new());
+        assert!(history.0.is_empty());
+    }
+
+    #[test]
+    fn groups_that_are_gone_make_way_for_new_ones() {
+        let mut history = GroupHistory::default();
+        for tick in 0..3 {
+            let mut groups = vec![group("steady", 1), group(&"x".repeat(256), 1)];
+            groups.extend((0..1000).map(|index| group(&format!("{tick}-{index}"), 1)));
+            history.record(at(tick * 30), groups);
+            assert_eq!(history.0.len(), GROUPS_MAX);
+        }
+        let counts = ["steady", "1-0", "2-0"].map(|name| samples(&history, name));
+        assert_eq!(counts, [3, 0, 1]);
+    }
+}
