@@ -4,6 +4,7 @@ import base64
 import json
 import ssl
 import urllib.request
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +79,9 @@ class Kubernetes(Case):
         self.chronik("produce", "orders", stdin=records)
         secret = self.api.get(f"{PROD}/secrets/log-chronik-cluster")["data"]
 
-        self.upgrade("config.num.partitions=6", "persistence.size=50Gi")
+        # The reused values have none of the defaults that later charts added.
+        added = "rack.enabled=true,external.enabled=true,external.type=NodePort,external.allowWithoutAuth=true"
+        self.upgrade("config.num.partitions=6", "persistence.size=50Gi", added)
         self.wait_for_pods(3)
         self.assertEqual(self.api.get(f"{PROD}/secrets/log-chronik-cluster")["data"], secret)
         until("the claims have grown", lambda: self.claim_sizes() == 3 * ["50Gi"])
@@ -109,8 +112,30 @@ class Kubernetes(Case):
             self.upgrade("replicas=4")
         self.api.send("DELETE", f"{PROD}/persistentvolumeclaims/data-log-chronik-3")
         until("the claim is gone", lambda: len(self.claim_sizes()) == 5)
-        self.upgrade("replicas=4")
+        self.assertIn("stay larger than persistence.size", self.upgrade("replicas=4", "persistence.size=30Gi"))
         self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", "4")
+
+    def test_one_pod_grows_to_three_voters_and_shrinks_again(self) -> None:
+        def wait_for_voters(count: int) -> None:
+            self.wait_for_pods(count)
+            self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", str(count))
+            status = partial(self.chronik, "cluster", "status", "--json")
+            until(f"{count} nodes vote", lambda: json.loads(status())["metadata"]["voters"] == count)
+            self.assertEqual(self.chronik("consume", "greetings", "--last", "1"), "hello\n")
+
+        # The hook of the last pod would wait in vain for a safe moment.
+        self.install({"replicas": 1, "preStopWaitSeconds": 0})
+        self.wait_for_pods(1)
+        self.chronik("produce", "greetings", stdin="hello\n")
+        self.upgrade("replicas=3")
+        wait_for_voters(3)
+        self.upgrade("replicas=1")
+        wait_for_voters(1)
+        for ordinal in [1, 2]:
+            self.api.send("DELETE", f"{PROD}/persistentvolumeclaims/data-log-chronik-{ordinal}")
+        until("the claims are gone", lambda: len(self.claim_sizes()) == 1)
+        self.upgrade("replicas=3")
+        wait_for_voters(3)
 
     def test_a_secured_cluster_has_racks_external_addresses_and_a_service_monitor(self) -> None:
         self.define("monitoring.coreos.com", "ServiceMonitor")
@@ -178,22 +203,18 @@ class Kubernetes(Case):
         self.api.set_status(service, loadBalancer={"ingress": [{"hostname": "localhost"}]})
         self.wait_for_pods(1)
         self.forward(0, "127.0.0.1", "port")
-        run(
-            self.unpack_tarball() / "bin/chronik",
-            "produce",
-            "greetings",
-            "-p1",
-            "-b",
-            "localhost:9094",
-            input="hello\n",
-        )
+        outside = self.unpack_tarball() / "bin/chronik"
+        run(outside, "produce", "greetings", "-p1", "-b", "localhost:9094", input="hello\n")
 
+        # Pods that were admitted with a fixed user keep it on OpenShift, also through a stop.
+        self.define("security.openshift.io", "SecurityContextConstraint")
         self.assertIn("A Job grows the volumes", self.upgrade("persistence.size=1Ti"))
         until("the Job gives the reason", lambda: "must have allowVolumeExpansion" in self.log_of("grow"))
         self.assertIn("kubectl patch pvc", self.upgrade("persistence.growClaims=false", "replicas=0"))
         self.wait_for_pods(0)
         self.assertEqual(self.api.get(JOBS)["items"], [])
         self.upgrade("replicas=1")
+        self.assertEqual(self.api.get(STATEFUL_SET)["spec"]["template"]["spec"]["securityContext"]["runAsUser"], 65532)
         self.wait_for_pods(1)
         self.assertEqual(self.chronik("consume", "greetings", "--last", "1"), "hello\n")
 

@@ -89,10 +89,13 @@ class Packages(Case):
             self.round_trip("/usr/bin/chronik")
             self.stop(node)
         config = Path("/etc/chronik/chronik.toml")
-        self.assertEqual(run("stat", "-c", "%a %U:%G", config).strip(), "640 root:chronik")
+        modes = ["stat", "-c", "%a %U:%G", config, "/var/lib/chronik"]
+        private = "640 root:chronik\n750 chronik:chronik\n"
+        self.assertEqual(run(*modes), private)
         config.write_text(config.read_text() + "num.partitions = 3\n")
         self.assertIn("systemctl restart chronik", run("dpkg", "--no-triggers", "--install", artifact("*.deb")))
         self.assertIn("num.partitions", config.read_text())
+        self.assertEqual(run(*modes), private)
         run("dpkg", "--no-triggers", "--purge", "chronik")
         self.assertFalse(config.exists() or Path("/usr/bin/chronik").exists())
         self.assertTrue(Path("/var/lib/chronik/meta.properties").exists())

@@ -45,20 +45,22 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let topics = client.describe_replicas(None).await.map_err(explain)?;
         check_replication_factors(&topics, remaining.len()).map_err(failure)?;
     }
+    // The controller accepts no second removal while replicas move.
     for id in leaving.into_iter().rev() {
         operate::run(&client, &Operation::RemoveNode(id), Mode::Wait(None), false).await?;
     }
     Ok(())
 }
 
-/// Internal topics follow the size of the cluster by themselves.
+/// Internal topics follow the size of the cluster by themselves. Replicas that a move is adding do not
+/// count, so that the command can be repeated during a removal.
 fn check_replication_factors(
     topics: &BTreeMap<String, ReplicatedTopic>,
     remaining: usize,
 ) -> Result<(), String> {
     let too_wide = topics.iter().filter(|(_, topic)| {
         let mut partitions = topic.partitions.values();
-        !topic.internal && partitions.any(|partition| partition.replicas.len() > remaining)
+        !topic.internal && partitions.any(|p| p.replicas.len() > remaining + p.adding.len())
     });
     let names: Vec<&str> = too_wide.map(|(name, _)| name.as_str()).collect();
     let listed = match names.split_at_checked(NAMED_MAX) {
@@ -81,9 +83,10 @@ mod tests {
 
     #[test]
     fn only_a_users_topic_with_more_replicas_than_remaining_nodes_is_refused() {
-        let topic = |name: &str, internal, replicas| {
+        let topic = |name: &str, internal, replicas, adding| {
             let partition = ReplicatedPartition {
                 replicas: (0..replicas).map(NodeId::new).collect(),
+                adding: (0..adding).map(NodeId::new).collect(),
                 ..ReplicatedPartition::default()
             };
             let partitions = BTreeMap::from([(PartitionId::new(0), partition)]);
@@ -94,9 +97,10 @@ mod tests {
             (name.to_owned(), topic)
         };
         let topics = BTreeMap::from([
-            topic("__consumer_offsets", true, 3),
-            topic("narrow", false, 1),
-            topic("orders", false, 2),
+            topic("__consumer_offsets", true, 3, 0),
+            topic("narrow", false, 1, 0),
+            topic("moving", false, 3, 2),
+            topic("orders", false, 2, 0),
         ]);
         assert_eq!(check_replication_factors(&topics, 2), Ok(()));
         let refusal = check_replication_factors(&topics, 1).unwrap_err();

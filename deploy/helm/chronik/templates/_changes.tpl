@@ -43,6 +43,7 @@ As JSON:
   templateSize  the size in the StatefulSet's template for claims, which Kubernetes does not let change
   size          persistence.size
   smallClaims   the claims that request less, or will once the StatefulSet has created them
+  largeClaims   the claims that request more
 */}}
 {{- define "chronik.volumes" -}}
 {{- $size := include "chronik.text" .Values.persistence.size }}
@@ -56,12 +57,16 @@ As JSON:
 {{- fail (printf "volumes cannot shrink: persistence.size is %s, and must be at least %s" $size $templateSize) }}
 {{- end }}
 {{- $smallClaims := list }}
+{{- $largeClaims := list }}
 {{- range until (int .Values.replicas) }}
 {{- $name := printf "data-%s-%d" (include "chronik.name" $) . }}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $name | default dict }}
-{{- if lt (dig "spec" "resources" "requests" "storage" $templateSize $claim | include "chronik.bytes" | int64) $bytes }}
+{{- $requested := dig "spec" "resources" "requests" "storage" $templateSize $claim | include "chronik.bytes" | int64 }}
+{{- if lt $requested $bytes }}
 {{- $smallClaims = append $smallClaims $name }}
+{{- else if gt $requested $bytes }}
+{{- $largeClaims = append $largeClaims $name }}
 {{- end }}
 {{- end }}
-{{- toJson (dict "templateSize" $templateSize "size" $size "smallClaims" $smallClaims) }}
+{{- toJson (dict "templateSize" $templateSize "size" $size "smallClaims" $smallClaims "largeClaims" $largeClaims) }}
 {{- end }}

@@ -70,7 +70,8 @@ app.kubernetes.io/component: node
 {{- if eq (include "chronik.text" .Values.openShift | default "auto") "auto" }}
 {{- /* Pods that were admitted with a fixed user have a constraint that may assign no other. */}}
 {{- $installed := include "chronik.installed" . | fromJson }}
-{{- $isAdmitted := and (dig "status" "replicas" 0 $installed) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $installed) }}
+{{- $isStopped := eq (dig "spec" "replicas" 1 $installed | int) 0 }}
+{{- $isAdmitted := and (or $isStopped (dig "status" "replicas" 0 $installed)) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $installed) }}
 {{- if and (.Capabilities.APIVersions.Has "security.openshift.io/v1") (not $isAdmitted) }}true{{ end }}
 {{- else }}
 {{- include "chronik.isTrue" .Values.openShift }}
