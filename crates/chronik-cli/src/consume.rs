@@ -7,6 +7,7 @@
 mod last;
 mod member;
 mod printer;
+mod selection;
 
 use std::time::Duration;
 
@@ -43,8 +44,11 @@ pub(crate) fn command() -> Command {
              chronik consume orders --from-beginning                all records, then exit\n  \
              chronik consume orders payments --last 10 --follow     as tail -f does\n  \
              chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
+             chronik consume orders --last 20 --filter 'total > 100'          the newest matches\n  \
              chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
+             --filter: compare fields with =, !=, <, <=, >, >=, in (...), contains or exists; combine with and, or, not. \
+             Fields: customer.id, items[0].sku, $key, $value, $headers.NAME, $partition, $offset, $timestamp.\n\
              --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D timestamp as RFC 3339, \
              %k key, %v or %s value, %K key size, %V or %S value size, %h headers, %{NAME} one header, \
              %% a percent sign; escapes \\n, \\r, \\t, \\0, \\\\.\n\
@@ -170,6 +174,7 @@ pub(crate) fn command() -> Command {
                 .default_value("null")
                 .help("Text to print for a null key or value"),
         )
+        .args(selection::options())
         .arg(cluster::bootstrap())
 }
 
@@ -289,6 +294,7 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
         None => Ok(()),
     };
     flushed.and(closed)?;
+    printer.selection.note_missing_fields();
     let printed = printer.printed;
     match in_time {
         Some(Err(failure)) => Err(failure),
@@ -410,7 +416,7 @@ async fn ranges(
         bounds.extend(found.map(|(id, offsets)| (topic.clone(), id, offsets)));
     }
     if let Some(count) = plan.last {
-        let newest = last::newest(client, &bounds, count, options).await;
+        let newest = last::newest(client, &bounds, count, options, &mut printer.selection).await;
         for record in newest.map_err(explain)? {
             printer.print(&record)?;
         }

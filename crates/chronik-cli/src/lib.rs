@@ -26,14 +26,12 @@ mod partitions;
 mod produce;
 mod profile;
 mod quota;
-mod record_json;
 #[cfg(test)]
 mod reference;
 mod security;
 mod spellings;
 mod start;
 mod text_file;
-mod time;
 mod tls;
 mod topic;
 mod txn;
@@ -44,6 +42,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use chronik_io::ExitCode as Code;
+use chronik_records::{json_line as record_json, time};
 use chronik_settings::NodeConfig;
 use clap::{ArgMatches, Command};
 

@@ -90,24 +90,8 @@ fn parse_name(text: &str) -> Result<String, String> {
 fn parse_limit(text: &str) -> Result<(String, f64), String> {
     let (name, value) = text.split_once('=').ok_or("expected LIMIT=VALUE")?;
     let name = parse_name(name)?;
-    let number = value.trim_end_matches(char::is_alphabetic);
-    let is_bytes = name.ends_with("_byte_rate");
-    let factor: u32 = match value[number.len()..].to_lowercase().as_str() {
-        "" => 1,
-        "kb" if is_bytes => 1000,
-        "mb" if is_bytes => 1_000_000,
-        "gb" if is_bytes => 1_000_000_000,
-        "kib" if is_bytes => 1 << 10,
-        "mib" if is_bytes => 1 << 20,
-        "gib" if is_bytes => 1 << 30,
-        _ => return Err("only a byte rate has a unit: kB, MB, GB, KiB, MiB or GiB".to_owned()),
-    };
-    let value = number.parse::<f64>().ok().map(|number| match factor {
-        1 => number,
-        _ => (number * f64::from(factor)).round(),
-    });
-    let value = value.filter(|value| value.is_finite() && *value > 0.0);
-    Ok((name, value.ok_or("the value must be a number above 0")?))
+    let value = chronik_settings::quota_value(&name, value)?;
+    Ok((name, value))
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {

@@ -162,9 +162,7 @@ fn config_arg() -> Arg {
 pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
-            // The broker validates whatever is not a number with a unit.
-            let plain = chronik_settings::without_unit(name.trim(), value);
-            let value = plain.unwrap_or_else(|_| value.trim().to_owned());
+            let value = chronik_settings::plain_value(name.trim(), value);
             Ok((name.trim().to_owned(), value))
         }
         _ => Err("expected NAME=VALUE".to_owned()),

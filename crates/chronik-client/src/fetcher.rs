@@ -48,6 +48,8 @@ pub struct FetcherOptions {
     pub headers_max: Option<u32>,
     /// With `read_committed`, a partition ends at its last stable offset, also for [`Start`] and [`Stop`].
     pub isolation: IsolationLevel,
+    /// Whether markers and aborted records are returned too. [`Fetcher::transaction`] tells them apart.
+    pub shows_transactions: bool,
 }
 
 impl Default for FetcherOptions {
@@ -61,6 +63,7 @@ impl Default for FetcherOptions {
             batch_memory_max: 256 << 20,
             headers_max: None,
             isolation: IsolationLevel::ReadUncommitted,
+            shows_transactions: false,
         }
     }
 }
@@ -123,6 +126,31 @@ pub struct FetchedRecord {
     pub headers: Vec<RecordHeader>,
 }
 
+impl FetchedRecord {
+    /// A copy that does not keep the whole fetch response in memory.
+    #[must_use]
+    pub fn detached(mut self) -> Self {
+        let headers = self.headers.iter_mut();
+        let headers = headers.flat_map(|header| [Some(&mut header.key), header.value.as_mut()]);
+        let parts = headers.chain([self.key.as_mut(), self.value.as_mut()]);
+        for bytes in parts.flatten() {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        self
+    }
+}
+
+/// The batch of a record that a transactional producer or its coordinator wrote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TransactionalBatch {
+    /// The producer's id.
+    pub producer_id: i64,
+    /// Whether the record is the marker that ends the transaction.
+    pub is_marker: bool,
+    /// Known only with `read_committed`.
+    pub is_aborted: bool,
+}
+
 /// A partition, cheap to copy around.
 type Key = (Arc<str>, PartitionId);
 
@@ -147,6 +175,8 @@ pub struct Fetcher {
     /// Batches that have come and are not opened yet.
     batches: VecDeque<Buffered>,
     open: Option<(Key, RecordIter)>,
+    /// Whether the batch in `open` belongs to an aborted transaction.
+    is_open_aborted: bool,
     retry: Retry,
 }
 
@@ -217,6 +247,7 @@ impl Fetcher {
                 flights: Vec::new(),
                 batches: VecDeque::new(),
                 open: None,
+                is_open_aborted: false,
             })
         })
     }
@@ -249,6 +280,16 @@ impl Fetcher {
                 }
             }
         }
+    }
+
+    /// The batch of the record that [`Self::next`] has just returned, if it is part of a transaction.
+    pub fn transaction(&self) -> Option<TransactionalBatch> {
+        let header = self.open.as_ref()?.1.header();
+        (header.is_transactional() || header.is_control()).then(|| TransactionalBatch {
+            producer_id: header.producer_id,
+            is_marker: header.is_control(),
+            is_aborted: self.is_open_aborted,
+        })
     }
 
     /// Where the next record of a partition is read; `None` if it is not being read at all.
@@ -341,7 +382,7 @@ impl Fetcher {
             }
             let opened = cursor::check_crc(&header, &batch).and_then(|()| {
                 // A marker is not a record, but it may be compressed: it stays closed.
-                match header.is_control() || is_aborted {
+                match (header.is_control() || is_aborted) && !self.options.shows_transactions {
                     true => Ok(None),
                     false => {
                         let memory_max = self.options.batch_memory_max;
@@ -355,6 +396,7 @@ impl Fetcher {
             match opened {
                 Ok(Some(records)) => {
                     self.open = Some((key, records));
+                    self.is_open_aborted = is_aborted;
                     return Ok(true);
                 }
                 Ok(None) => cursor.pass(&header),

@@ -41,7 +41,9 @@ pub use client::{
 pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget};
 pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
-pub use fetcher::{FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+pub use fetcher::{
+    FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop, TransactionalBatch,
+};
 pub use membership::{Assignor, Generation, Membership, MembershipOptions};
 pub use metadata::{Broker, Cluster, Partition, Topic};
 pub use producer::{

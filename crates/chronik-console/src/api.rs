@@ -43,9 +43,11 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 /// Enough for a record of Kafka's default maximum size, in Base64.
 const LARGE_BODY_BYTES_MAX: usize = 2 << 20;
 /// The routes whose body holds a record or a list of partitions.
-const LARGE_BODY_ROUTES: [&str; 4] = [
+const LARGE_BODY_ROUTES: [&str; 6] = [
     "/topics/{topic}/records",
     "/topics/{topic}/scan",
+    "/topics/{topic}/export",
+    "/topics/{topic}/copy",
     "/group/reset-preview",
     "/group/offsets",
 ];
@@ -94,6 +96,8 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("DELETE" "/topics/{topic}" Change topics::delete),
     route!("GET" "/topics/{topic}/configs" Read topics::configs),
     route!("POST" "/topics/{topic}/scan" Read records::scan),
+    route!("POST" "/topics/{topic}/export" Read records::export),
+    route!("POST" "/topics/{topic}/copy" Change records::copy),
     route!("POST" "/topics/{topic}/records" Change records::produce),
     route!("GET" "/groups" Read groups::list),
     route!("GET" "/group" Read groups::describe),

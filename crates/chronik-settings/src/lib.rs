@@ -51,7 +51,7 @@ pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
 pub use restrictions::{check_dynamic_restriction, check_unknown_restriction};
 pub use session_timing::SessionTiming;
-pub use spelling::without_unit;
+pub use spelling::{plain_value, quota_value, without_unit};
 pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 pub use transactions::TransactionConfig;
 pub use weaknesses::Weakness;

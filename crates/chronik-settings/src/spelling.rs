@@ -92,6 +92,29 @@ pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
         .ok_or_else(|| "is too large, or not a whole number in the setting's own unit".to_owned())
 }
 
+/// The value to send for a topic's or a broker's setting. The broker validates whatever is not a number
+/// with a unit.
+pub fn plain_value(name: &str, text: &str) -> String {
+    without_unit(name, text).unwrap_or_else(|_| text.trim().to_owned())
+}
+
+/// The value of a client quota. A byte rate may have a unit, such as `10MB` or `1.5 MiB/s`.
+pub fn quota_value(name: &str, text: &str) -> Result<f64, String> {
+    let text = text.trim();
+    let text = text.strip_suffix("/s").unwrap_or(text);
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = text[number.len()..].to_lowercase();
+    let mut sizes = SIZE.sizes.iter().filter(|_| name.ends_with("_byte_rate"));
+    let size = sizes.find(|(names, _)| names.contains(&unit.as_str()));
+    if size.is_none() && !unit.is_empty() {
+        return Err("only a byte rate has a unit: kB, MB, GB, KiB, MiB or GiB".to_owned());
+    }
+    let value = number.trim_end().parse::<f64>().ok();
+    let value = value.map(|value| size.map_or(value, |(_, size)| (value * *size as f64).round()));
+    let value = value.filter(|value| value.is_finite() && *value > 0.0);
+    value.ok_or_else(|| "the value must be a number above 0".to_owned())
+}
+
 /// The units that a setting accepts, and the size of its own.
 fn units_of(name: &str) -> Option<(&'static Units, u128)> {
     match name.rsplit('.').next()? {

@@ -17,6 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik-coordinator",
         &["chronik-types", "chronik-protocol", VARIANTS],
     ),
+    ("chronik-records", &["chronik-protocol"]),
     (
         "chronik-log",
         &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
@@ -80,6 +81,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-protocol",
             "chronik-io",
             "chronik-controller",
+            "chronik-settings",
+            "chronik-records",
             "chronik-client",
         ],
     ),
@@ -109,6 +112,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-tls",
             "chronik-http",
             "chronik-settings",
+            "chronik-records",
             "chronik-client",
             "chronik-verify",
             "chronik-bench",
@@ -175,6 +179,7 @@ const PURE: &[&str] = &[
     "chronik-controller",
     "chronik-replication",
     "chronik-coordinator",
+    "chronik-records",
 ];
 const IMPURE: &[&str] = &[
     "tokio",

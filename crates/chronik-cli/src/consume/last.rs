@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use bytes::Bytes;
 use chronik_client::{
     Client, ClientError, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
 };
 use chronik_types::{Offset, PartitionId};
+
+use super::selection::Selection;
 
 /// Bounds the memory: this many times N records are held at once.
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -19,16 +20,17 @@ const PARTITIONS_AT_ONCE: usize = 16;
 /// A partition and the offsets that it holds.
 pub(super) type Bounds = (String, PartitionId, Range<Offset>);
 
-/// The newest `count` records, the oldest first.
+/// The newest `count` records that match, the oldest first.
 pub(super) async fn newest(
     client: &Client,
     partitions: &[Bounds],
     count: usize,
     options: &FetcherOptions,
+    selection: &mut Selection,
 ) -> Result<VecDeque<FetchedRecord>, ClientError> {
     let mut newest = VecDeque::new();
     for some in partitions.chunks(PARTITIONS_AT_ONCE) {
-        let mut tails = tails(client, some, count, options).await?;
+        let mut tails = tails(client, some, count, options, selection).await?;
         tails.push(newest);
         newest = merge(tails, count);
     }
@@ -41,6 +43,7 @@ async fn tails(
     partitions: &[Bounds],
     count: usize,
     options: &FetcherOptions,
+    selection: &mut Selection,
 ) -> Result<Vec<VecDeque<FetchedRecord>>, ClientError> {
     let mut unread = partitions.to_vec();
     let mut tails = vec![VecDeque::new(); partitions.len()];
@@ -66,8 +69,11 @@ async fn tails(
         let mut older = vec![VecDeque::new(); partitions.len()];
         let mut fetcher = Fetcher::open(client.clone(), &ranges, options.clone()).await?;
         while let Some(record) = fetcher.next().await? {
+            if !selection.matches(&record) {
+                continue;
+            }
             let index = indexes[&(&*record.topic, record.partition)];
-            older[index].push_back(detached(record));
+            older[index].push_back(record.detached());
             if older[index].len() + tails[index].len() > count {
                 older[index].pop_front();
             }
@@ -78,17 +84,6 @@ async fn tails(
         }
         width = width.saturating_mul(4);
     }
-}
-
-/// A copy that does not keep the whole fetch response in memory.
-fn detached(mut record: FetchedRecord) -> FetchedRecord {
-    let headers = record.headers.iter_mut();
-    let headers = headers.flat_map(|header| [Some(&mut header.key), header.value.as_mut()]);
-    let parts = headers.chain([record.key.as_mut(), record.value.as_mut()]);
-    for bytes in parts.flatten() {
-        *bytes = Bytes::copy_from_slice(bytes);
-    }
-    record
 }
 
 /// Takes the newest record of any list, `count` times.

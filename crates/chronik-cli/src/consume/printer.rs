@@ -6,20 +6,28 @@ use std::future::ready;
 
 use chronik_client::{ClientError, FetchedRecord, Fetcher};
 use chronik_io::ExitCode;
+use chronik_records::json_line::Printed;
+use chronik_records::{Columns, csv};
 use clap::ArgMatches;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::super::format::{Field, Format};
 use super::super::output::{Output, json_line};
-use super::super::record_json::Printed;
 use super::super::{Failure, Outcome};
+use super::selection::Selection;
 
 /// No further record is fetched while this much output waits.
 const BUFFER_BYTES: usize = 1 << 16;
 
+enum Style {
+    Text(Format),
+    Json,
+    Csv(Columns),
+}
+
 pub(super) struct Printer {
-    /// `None` prints JSON.
-    format: Option<Format>,
+    pub(super) selection: Selection,
+    style: Style,
     null: String,
     /// Output that is not being written yet.
     buffer: Vec<u8>,
@@ -46,10 +54,17 @@ impl Printer {
         let format = args.get_one::<Format>("format").cloned();
         let format = format.unwrap_or_else(|| Format::tabbed(&fields));
         let null: &String = args.get_one("null-value").expect("clap has a default");
+        let columns: Columns = args.get_one("columns").cloned().unwrap_or_default();
+        let (first_line, style) = match (args.get_flag("json"), args.get_flag("csv")) {
+            (true, _) => (String::new(), Style::Json),
+            (_, true) => (csv::header(&columns), Style::Csv(columns)),
+            _ => (String::new(), Style::Text(format)),
+        };
         Self {
-            format: Some(format).filter(|_| !args.get_flag("json")),
+            selection: Selection::new(args),
+            style,
             null: null.clone(),
-            buffer: Vec::new(),
+            buffer: first_line.into_bytes(),
             writing: None,
             limit,
             printed: 0,
@@ -61,12 +76,24 @@ impl Printer {
         self.limit.is_some_and(|limit| self.printed >= limit)
     }
 
-    /// Adds a record to the buffer.
+    /// Adds a record to the buffer, if it matches.
     pub(super) fn print(&mut self, record: &FetchedRecord) -> Outcome {
+        if !self.selection.matches(record) {
+            return Ok(());
+        }
         self.printed += 1;
-        match &self.format {
-            Some(format) => format.print(record, &self.null, &mut self.buffer),
-            None => self.buffer.extend(json_line(&Printed(record))?.as_bytes()),
+        let view = self.selection.view(record);
+        match &self.style {
+            Style::Text(format) => {
+                let decoded = self.selection.decode(record);
+                format.print(
+                    decoded.as_ref().unwrap_or(record),
+                    &self.null,
+                    &mut self.buffer,
+                );
+            }
+            Style::Json => self.buffer.extend(json_line(&Printed(view))?.as_bytes()),
+            Style::Csv(columns) => self.buffer.extend(csv::row(&view, columns).as_bytes()),
         }
         Ok(())
     }

@@ -1,27 +1,30 @@
-//! Records: scanning a topic, and producing one record.
+//! Records: scanning a topic, exporting and copying the matches, and producing one record.
 
 mod content;
+mod copy;
+mod export;
 mod lane;
 mod scanner;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{IfMissing, Producer, ProducerOptions, ProducerRecord};
 use chronik_protocol::RecordHeader;
+use chronik_records::{Encoding, SearchIn};
 use chronik_types::PartitionId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::content::{Payload, Search, SearchIn};
-use self::lane::{Direction, Lane};
+use self::content::Payload;
+pub(super) use self::copy::copy;
+pub(super) use self::export::export;
+use self::lane::{Direction, Found, Lane};
 use self::scanner::Scanner;
 use super::{Call, Outcome};
 use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
-
-const LIMIT_DEFAULT: usize = 50;
-const LIMIT_MAX: usize = 1000;
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
@@ -34,6 +37,10 @@ struct Scan {
     limit: Option<usize>,
     search: String,
     search_in: SearchIn,
+    filter: String,
+    columns: String,
+    key_format: Encoding,
+    value_format: Encoding,
     read_committed: bool,
     /// Whether keys, values and headers are returned whole.
     full: bool,
@@ -52,35 +59,15 @@ struct Range {
 
 pub(super) async fn scan(call: &Call) -> Outcome {
     let request: Scan = call.body()?;
-    let limit = request.limit.unwrap_or(LIMIT_DEFAULT);
-    if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(ApiError::invalid(format!(
-            "`limit` must be from 1 to {LIMIT_MAX}"
-        )));
-    }
     if request.full && request.direction == Direction::Backward {
         return Err(ApiError::invalid("`full` needs the direction `forward`"));
     }
-    let (lanes, partition_count) = lanes(call, &request).await?;
-    let mut scanner = Scanner {
-        call,
-        search: Search::new(&request.search, request.search_in),
-        request: &request,
-        limit,
-        lanes,
-        scanned_records: 0,
-        scanned_bytes: 0,
-    };
-    Box::pin(scanner.run()).await?;
-    let records = lane::merge(&mut scanner.lanes, limit);
-    Ok(json!({
-        "records": records,
-        "complete": scanner.lanes.iter().all(Lane::is_complete),
-        "partitions": scanner.lanes.iter().map(Lane::json).collect::<Value>(),
-        "partition_count": partition_count,
-        "read_records": scanner.scanned_records,
-        "read_bytes": scanner.scanned_bytes,
-    }))
+    let mut scanner = Scanner::for_list(call, &request).await?;
+    let records = scanner.run().await?.into_iter().map(Found::into_json);
+    let mut response = scanner.coverage();
+    response["records"] = records.collect::<Value>();
+    response["columns"] = scanner.columns.names().into();
+    Ok(response)
 }
 
 /// The requested ranges within the partitions' bounds, and the number of the topic's partitions.
@@ -105,12 +92,15 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
     topic.partitions.retain(|id, _| ranges.contains_key(id));
     let topics = Topics::from([(name.clone(), topic)]);
     let unavailable = &mut Unavailable::default();
-    let end = match request.read_committed {
-        true => Position::LastStable,
-        false => Position::End,
-    };
     let starts = cluster.offsets(&topics, Position::Start, unavailable).await;
-    let ends = cluster.offsets(&topics, end, unavailable).await;
+    // Before the ends, so that it is never beyond them.
+    let stable = cluster
+        .offsets(&topics, Position::LastStable, unavailable)
+        .await;
+    let ends = match request.read_committed {
+        true => stable.clone(),
+        false => cluster.offsets(&topics, Position::End, unavailable).await,
+    };
     let firsts = match request.time_ms {
         Some(ms) => {
             cluster
@@ -131,8 +121,10 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
             };
             Some((log, start.max(Some(first))))
         };
-        match bounds() {
-            Some((log, start)) => Lane::new(id, request.direction, log, start, end),
+        match bounds().zip(stable.get(&place)) {
+            Some(((log, start), stable)) => {
+                Lane::new(id, request.direction, log, start, end).with_last_stable_offset(*stable)
+            }
             None => Lane::unavailable(id, request.direction),
         }
     });

@@ -161,12 +161,28 @@ pub(super) async fn quotas(call: &Call) -> Outcome {
 struct Quota {
     entity: QuotaEntity,
     /// `None` removes a limit.
-    limits: BTreeMap<String, Option<f64>>,
+    limits: BTreeMap<String, Option<Limit>>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a number, or text such as 10MB")]
+enum Limit {
+    Number(f64),
+    Text(String),
 }
 
 pub(super) async fn set_quota(call: &Call) -> Outcome {
     let quota: Quota = call.body()?;
-    let limits: Vec<_> = quota.limits.into_iter().collect();
+    let mut limits = Vec::new();
+    for (name, limit) in quota.limits {
+        let value = limit.map(|limit| match limit {
+            Limit::Number(value) => Ok(value),
+            Limit::Text(text) => chronik_settings::quota_value(&name, &text),
+        });
+        let value = value.transpose();
+        let value = value.map_err(|error| ApiError::invalid(format!("{name}: {error}")))?;
+        limits.push((name, value));
+    }
     call.cluster
         .client
         .alter_quota(&quota.entity, &limits)

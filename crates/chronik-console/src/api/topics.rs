@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ConfigChange, IfMissing, NewTopic, Partition};
 use chronik_protocol::generated as m;
+use chronik_settings::plain_value;
 use chronik_types::{NodeId, PartitionId};
 use m::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Deserialize;
@@ -148,11 +149,13 @@ struct Creation {
 
 pub(super) async fn create(call: &Call) -> Outcome {
     let creation: Creation = call.body()?;
+    let configs = creation.configs.iter();
+    let configs = configs.map(|(name, value)| (name.clone(), plain_value(name, value)));
     let topic = NewTopic {
         name: creation.name,
         partitions: creation.partitions,
         replication_factor: creation.replication_factor,
-        configs: creation.configs.into_iter().collect(),
+        configs: configs.collect(),
     };
     call.cluster.client.create_topic(&topic).await?;
     Ok(json!({}))
@@ -172,7 +175,7 @@ pub(super) async fn alter(call: &Call) -> Outcome {
     let mut changes = Vec::new();
     for (name, value) in alteration.configs {
         changes.push(match value {
-            Some(value) => ConfigChange::Set(name, value),
+            Some(value) => ConfigChange::Set(name.clone(), plain_value(&name, &value)),
             None => ConfigChange::Delete(name),
         });
     }

@@ -15,6 +15,7 @@ import { WhyPage } from "./pages/why";
 import { href, useLocation } from "./route";
 import { SessionContext, useSession } from "./session";
 import "./style.css";
+import "./pages/records/records.css";
 import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
 import { DONE, Options } from "./ui/dialog";
 import { WithRights } from "./ui/rights";

@@ -242,7 +242,13 @@ const topic = object({
 
 const bytes = about(
   "Has `text` if the bytes are UTF-8 with few control characters, else `base64`.",
-  object({ size: integer }, { text: string, base64: string }),
+  object(
+    {
+      size: integer,
+      format: about("How the bytes are shown, searched and filtered.", choice("text", "integer", "uuid", "hex")),
+    },
+    { text: string, base64: string, decoded: about("The integer or the UUID.", string) },
+  ),
 );
 const newBytes = about("Exactly one of the two.", object({}, { text: string, base64: string }));
 const record = object({
@@ -252,10 +258,19 @@ const record = object({
   key: nullable(bytes),
   value: nullable(bytes),
   headers: array(object({ key: bytes, value: nullable(bytes) })),
+  fields: about(
+    "The text of each of `columns`, up to 256 bytes; null if the record lacks the field.",
+    array(maybeString),
+  ),
+  transaction: about(
+    "Null outside a transaction. A pending record is above the last stable offset, and its outcome was not found.",
+    nullable(choice("committed", "aborted", "open", "pending")),
+  ),
   truncated: about("Whether a part is cut; scan with `full` for all of it.", boolean),
 });
 const offsets = nullable(about("The end is exclusive.", object({ start: integer, end: integer })));
 
+const encoding = choice("auto", "text", "integer", "uuid", "hex");
 const scanRequest = object(
   {},
   {
@@ -265,17 +280,23 @@ const scanRequest = object(
       array(object({ partition: integer }, { start: integer, end: integer })),
     ),
     time_ms: about("Leaves out the offsets before the first record at or after this time.", integer),
-    limit: about("From 1 to 1000; the default is 50.", integer),
-    search: about("A substring; the case of ASCII letters is ignored. A header is searched as key=value.", string),
+    limit: about("From 1 to 1000; the default is 50. An export or copy has up to 10,000, the default.", integer),
+    search: about(
+      "A substring. Case, JSON's escapes and JSON's indentation are ignored. A header is searched as key=value.",
+      string,
+    ),
     search_in: choice("all", "key", "value", "headers"),
+    filter: about('Conditions on fields, such as status = "PAID" and total > 100.', string),
+    columns: about("Fields with commas between them.", string),
+    key_format: encoding,
+    value_format: encoding,
     read_committed: boolean,
     full: about("Return records whole. Only forward.", boolean),
     quick: about("Read about 1 MiB at most, for a live tail.", boolean),
   },
 );
 
-const scan = object({
-  records: about("Every match within the scanned offsets.", array(record)),
+const coverage = {
   complete: about("Whether all requested offsets were scanned. Otherwise, continue with the remaining ones.", boolean),
   partitions: array(
     object({
@@ -290,6 +311,36 @@ const scan = object({
   partition_count: integer,
   read_records: integer,
   read_bytes: integer,
+  missing_fields: about("The filter's fields that none of the records read had.", array(string)),
+};
+
+const scan = object({
+  records: about("Every match within the scanned offsets.", array(record)),
+  columns: array(string),
+  ...coverage,
+});
+
+const exportPage = object({
+  text: about("A line for every match within the scanned offsets.", string),
+  header: about("The first line of CSV.", maybeString),
+  count: integer,
+  ...coverage,
+});
+
+const copyRequest = object(
+  { scan: about("Always forward. It needs `ranges`, each with an `end`.", scanRequest), target: string },
+  {
+    keep_partitions: about("By default the key chooses the partition.", boolean),
+    keep_timestamps: about("By default the records get the current time.", boolean),
+    uncommitted: about("Also send aborted, open and pending records.", boolean),
+  },
+);
+
+const copyPage = object({
+  sent: integer,
+  skipped: about("Matches that are not committed.", integer),
+  failed: array(object({ partition: integer, offset: integer, error: string, maybe_written: boolean })),
+  ...coverage,
 });
 
 const RECENT_REBALANCES = "Those that began in the last 15 minutes, counted up to 10.";
@@ -407,6 +458,11 @@ const acl = object({
 
 const entity = about("By type (user, client-id, ip); null is the type's default.", map(maybeString));
 
+const limit: Schema<number | string | null> = {
+  type: ["number", "string", "null"],
+  description: "A byte rate may be text with a unit, such as 10MB.",
+};
+
 export interface Route {
   summary: string;
   response: Schema;
@@ -454,6 +510,17 @@ export const routes = {
     response: items(object({ name: string, value: maybeString, source: string, read_only: boolean })),
   },
   "POST /topics/{topic}/scan": { summary: "Read or search records", body: scanRequest, response: scan },
+  "POST /topics/{topic}/export": {
+    summary: "One page of matches, whole and forward, as `chronik consume --json` or `--csv` prints them",
+    body: object({ scan: scanRequest, format: choice("json", "csv") }),
+    response: exportPage,
+  },
+  "POST /topics/{topic}/copy": {
+    summary: "Produce one page of matches to a topic, with acks=all",
+    change: true,
+    body: copyRequest,
+    response: copyPage,
+  },
   "POST /topics/{topic}/records": {
     summary: "Produce a record with acks=all",
     change: true,
@@ -528,7 +595,7 @@ export const routes = {
   "PUT /quotas": {
     summary: "Set limits; null removes one",
     change: true,
-    body: object({ entity, limits: map(nullable(number)) }),
+    body: object({ entity, limits: map(limit) }),
     response: nothing,
   },
 } satisfies Record<string, Route>;

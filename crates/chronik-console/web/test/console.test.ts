@@ -6,6 +6,7 @@ import { after, afterEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch, SCREENSHOTS, Tab } from "./browser";
 import { Cluster, PASSWORD, until } from "./cluster";
+import { recordTests } from "./records";
 import { ORDERS, Shop } from "./shop";
 
 const MARKUP = `<img src=x id=injected onerror="document.title='x'">&amp;/..?#%'\``;
@@ -68,11 +69,12 @@ test("records are paged, searched and exported without a gap", async () => {
   await tab.sees(`${Math.ceil(ORDERS / 11)} records from ${ORDERS} of`);
   await page.getByText("Which offsets?").click();
   await tab.shoot("search");
-  const [download] = await Promise.all([page.waitForEvent("download"), tab.click("Export")]);
+  await tab.click("Export");
+  const [download] = await Promise.all([page.waitForEvent("download"), tab.click("Download")]);
   const lines = readFileSync(await download.path(), "utf8")
     .trim()
     .split("\n");
-  const ids = lines.map((line) => JSON.parse(JSON.parse(line).value.text).id - 48_000);
+  const ids = lines.map((line) => JSON.parse(JSON.parse(line).value).id - 48_000);
   assert.deepEqual(
     ids.sort((a, b) => a - b),
     Array.from({ length: Math.ceil(ORDERS / 11) }, (_, index) => index * 11),
@@ -83,13 +85,15 @@ test("records are paged, searched and exported without a gap", async () => {
   await tab.sees("3 records from 3 of 3 offsets");
 });
 
+recordTests(cluster, shop, browser, tab);
+
 test("a topic is created, written, tailed, configured, and deleted only by its name", async () => {
   await tab.go("topics");
   await tab.click("Create topic");
   await tab.submit({ name: MARKUP });
   await page.locator("dialog [role=alert]").waitFor();
   await tab.shoot("create-topic");
-  await tab.submit({ name: "trial", partitions: "1", configs: "retention.ms=3600000" });
+  await tab.submit({ name: "trial", partitions: "1", configs: "retention.ms=1h" });
   await tab.sees("No records here");
   await tab.shoot("empty");
   await tab.click("Live");
@@ -118,7 +122,7 @@ test("a topic is created, written, tailed, configured, and deleted only by its n
   await tab.sees("this topic");
   assert.match(await page.locator("tbody tr").first().innerText(), /^retention.ms\s+3600000 1 h/);
   await tab.click("Edit");
-  await tab.submit({ value: "7200000", confirm: "trial" });
+  await tab.submit({ value: "2h", confirm: "trial" });
   await tab.sees(/^2 h$/);
   await tab.shoot("configuration");
   await tab.click("Delete topic");
@@ -206,7 +210,7 @@ test("markup in names and values stays text on every page", async () => {
   await tab.shoot("acls");
   await tab.go("security/quotas");
   await tab.click("Add quota");
-  await tab.submit({ "client-id": MARKUP, producer_byte_rate: "1048576" });
+  await tab.submit({ "client-id": MARKUP, producer_byte_rate: "1MiB" });
   await tab.sees(`client-id ${MARKUP}`);
   await tab.shoot("quotas");
 

@@ -1,6 +1,7 @@
 //! The console's API over HTTP: its guards, the login, ACLs across nodes, and records.
 
 mod incidents;
+mod records;
 mod sessions;
 
 use base64::Engine;

@@ -10,9 +10,12 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use chronik_client::FetchedRecord;
 use chronik_types::PartitionId;
 use serde::Deserialize;
 use serde_json::{Value, json};
+
+use super::transactions::Transaction;
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(rename_all = "lowercase")]
@@ -36,8 +39,34 @@ impl Direction {
 pub(super) struct Found {
     pub(super) offset: i64,
     pub(super) rank: i64,
-    pub(super) json: Value,
+    pub(super) kept: Kept,
     pub(super) memory: usize,
+    pub(super) transaction: Option<Transaction>,
+}
+
+/// What a scan keeps of a match.
+pub(super) enum Kept {
+    /// For a list.
+    Json(Value),
+    /// For an export or a copy.
+    Record(FetchedRecord),
+}
+
+impl Found {
+    pub(super) const fn record(&self) -> Option<&FetchedRecord> {
+        match &self.kept {
+            Kept::Json(_) => None,
+            Kept::Record(record) => Some(record),
+        }
+    }
+
+    pub(super) fn into_json(self) -> Value {
+        let Kept::Json(mut json) = self.kept else {
+            return Value::Null;
+        };
+        json["transaction"] = self.transaction.map(Transaction::name).into();
+        json
+    }
 }
 
 /// See the module's documentation.
@@ -47,6 +76,8 @@ pub(super) struct Lane {
     /// The partition's bounds; `None` if its leader did not respond.
     log: Option<Range<i64>>,
     range: Range<i64>,
+    /// No window crosses it, because the two sides are fetched with different isolation levels.
+    last_stable_offset: i64,
     /// The requested offsets below the log's start.
     deleted: i64,
     edge: i64,
@@ -60,6 +91,8 @@ pub(super) struct Lane {
 /// The offsets that one round reads of a lane, always in ascending order.
 pub(super) struct Window {
     pub(super) range: Range<i64>,
+    /// Whether the range is below the last stable offset.
+    pub(super) is_stable: bool,
     /// How many matches the lane can still take.
     capacity: usize,
     found: VecDeque<Found>,
@@ -88,12 +121,18 @@ impl Lane {
                 Direction::Forward => range.start,
                 Direction::Backward => range.end,
             },
+            last_stable_offset: log.end,
             log: Some(log),
             range,
             found: VecDeque::new(),
             frontier: None,
             error: None,
         }
+    }
+
+    pub(super) const fn with_last_stable_offset(mut self, offset: i64) -> Self {
+        self.last_stable_offset = offset;
+        self
     }
 
     pub(super) fn unavailable(partition: PartitionId, direction: Direction) -> Self {
@@ -119,12 +158,20 @@ impl Lane {
 
     /// The next `offsets` offsets, unless the lane has ended or has `limit` matches.
     pub(super) fn window(&self, offsets: i64, limit: usize) -> Option<Window> {
-        let range = match self.direction {
+        let mut range = match self.direction {
             Direction::Forward => self.edge..self.range.end.min(self.edge.saturating_add(offsets)),
             Direction::Backward => self.range.start.max(self.edge - offsets)..self.edge,
         };
+        let stable = self.last_stable_offset;
+        if range.start < stable && stable < range.end {
+            match self.direction {
+                Direction::Forward => range.end = stable,
+                Direction::Backward => range.start = stable,
+            }
+        }
         let capacity = limit.saturating_sub(self.found.len());
         (self.error.is_none() && !range.is_empty() && capacity > 0).then(|| Window {
+            is_stable: range.end <= stable,
             range,
             capacity,
             found: VecDeque::new(),
@@ -190,7 +237,7 @@ impl Window {
 }
 
 /// Takes up to `limit` matches by timestamp, keeping each partition's order.
-pub(super) fn merge(lanes: &mut [Lane], limit: usize) -> Vec<Value> {
+pub(super) fn merge(lanes: &mut [Lane], limit: usize) -> Vec<Found> {
     let mut records = Vec::new();
     while records.len() < limit {
         let heads = lanes.iter_mut().filter(|lane| !lane.found.is_empty());
@@ -198,7 +245,7 @@ pub(super) fn merge(lanes: &mut [Lane], limit: usize) -> Vec<Value> {
         let Some(found) = next.and_then(|lane| lane.found.pop_front()) else {
             break;
         };
-        records.push(found.json);
+        records.push(found);
     }
     for lane in lanes {
         if let Some(left) = lane.found.front() {
@@ -221,12 +268,14 @@ mod tests {
             let lane = |(id, range): (i32, &Range<i64>)| {
                 let (start, end) = (Some(range.start), Some(range.end));
                 Lane::new(PartitionId::new(id), direction, 0..40, start, end)
+                    .with_last_stable_offset(13)
             };
             let mut lanes: Vec<_> = (0..).zip(&remaining).map(lane).collect();
             for lane in &mut lanes {
                 let Some(mut window) = lane.window(offsets, limit) else {
                     continue;
                 };
+                assert_eq!(window.is_stable, window.range.start < 13);
                 windows += 1;
                 let position = window.range.end - i64::from(windows % 4 == 0);
                 for offset in window.range.start..position {
@@ -234,7 +283,8 @@ mod tests {
                     let found = (offset % 3 == 0).then(|| Found {
                         offset,
                         rank,
-                        json: json!([lane.partition.get(), offset]),
+                        kept: Kept::Json(json!({ "at": [lane.partition.get(), offset] })),
+                        transaction: None,
                         memory: 1,
                     });
                     window.add(direction, rank, found);
@@ -243,10 +293,9 @@ mod tests {
             }
             let page = merge(&mut lanes, limit);
             assert!(page.len() <= limit);
-            seen.extend(
-                page.into_iter()
-                    .map(|v| serde_json::from_value::<(i64, i64)>(v).unwrap()),
-            );
+            seen.extend(page.into_iter().map(|v| {
+                serde_json::from_value::<(i64, i64)>(v.into_json()["at"].take()).unwrap()
+            }));
             remaining = [0, 1, 2].map(|index| lanes[index].split().1);
         }
         seen

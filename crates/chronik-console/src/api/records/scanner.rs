@@ -6,48 +6,149 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use chronik_client::{ClientError, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+use chronik_records::{Columns, Encodings, Filter, Search, SyntaxError};
 use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId};
+use serde_json::{Value, json};
 
-use super::Scan;
-use super::content::{self, Search};
-use super::lane::{Found, Lane, Window};
+use super::lane::{self, Direction, Found, Kept, Lane, Window};
+use super::transactions::{self, Transaction};
+use super::{Scan, content};
 use crate::api::Call;
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, describe_error};
 use crate::error::ApiError;
 
+/// The default and the maximum of `limit`, for a list and for whole records.
+const LIST_LIMITS: (usize, usize) = (50, 1000);
+const WHOLE_LIMITS: (usize, usize) = (10_000, 10_000);
+const SEARCH_BYTES_MAX: usize = 64 << 10;
 /// No round begins after a scan has taken this time or read these bytes.
 const BUDGET: (Duration, usize) = (Duration::from_millis(1500), 64 << 20);
 const QUICK_BUDGET: (Duration, usize) = (Duration::from_millis(300), 1 << 20);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(6);
+/// Windows stop growing at this time for a round, so that a costly filter does not reach the timeout.
+const ROUND_TIME: Duration = Duration::from_secs(1);
 const MATCHES_MEMORY_MAX: usize = 8 << 20;
 const FETCH_BYTES_MAX: i32 = 2 << 20;
 const WINDOW_GROWTH: i64 = 8;
 /// What a record costs beside its content, so that empty records use up the budget too.
-const RECORD_OVERHEAD_BYTES: usize = 32;
+pub(super) const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Other tasks of the node get the thread after this many bytes.
 const YIELD_BYTES: usize = 128 << 10;
 
 /// See the module's documentation.
 pub(super) struct Scanner<'a> {
-    pub(super) call: &'a Call,
-    pub(super) request: &'a Scan,
-    pub(super) search: Search,
-    pub(super) limit: usize,
-    pub(super) lanes: Vec<Lane>,
-    pub(super) scanned_records: u64,
-    pub(super) scanned_bytes: usize,
+    call: &'a Call,
+    request: &'a Scan,
+    search: Search,
+    filter: Filter,
+    pub(super) columns: Columns,
+    pub(super) encodings: Encodings,
+    /// Whether a match is kept as a record, and not as JSON.
+    keeps_records: bool,
+    limit: usize,
+    lanes: Vec<Lane>,
+    partition_count: usize,
+    scanned_records: u64,
+    scanned_bytes: usize,
 }
 
 type Windows = BTreeMap<PartitionId, Window>;
 
-impl Scanner<'_> {
-    pub(super) async fn run(&mut self) -> Result<(), ApiError> {
-        let (time_max, bytes_max) = if self.request.quick {
+impl<'a> Scanner<'a> {
+    pub(super) async fn for_list(call: &'a Call, request: &'a Scan) -> Result<Self, ApiError> {
+        Box::pin(Self::new(call, request, false)).await
+    }
+
+    /// Reads forward, so that the records keep each partition's order from page to page.
+    pub(super) async fn for_whole_records(
+        call: &'a Call,
+        request: &'a mut Scan,
+    ) -> Result<Self, ApiError> {
+        request.direction = Direction::Forward;
+        Box::pin(Self::new(call, request, true)).await
+    }
+
+    async fn new(call: &'a Call, request: &'a Scan, keeps_records: bool) -> Result<Self, ApiError> {
+        let (limit, limit_max) = if keeps_records {
+            WHOLE_LIMITS
+        } else {
+            LIST_LIMITS
+        };
+        let limit = request.limit.unwrap_or(limit);
+        if !(1..=limit_max).contains(&limit) {
+            return Err(ApiError::invalid(format!(
+                "`limit` must be from 1 to {limit_max}"
+            )));
+        }
+        if request.search.len() > SEARCH_BYTES_MAX {
+            return Err(ApiError::invalid(format!(
+                "`search` is longer than {SEARCH_BYTES_MAX} bytes"
+            )));
+        }
+        let invalid = |code, error: SyntaxError| {
+            ApiError::new(StatusCode::BAD_REQUEST, code, error.to_string())
+        };
+        let filter = Filter::parse(&request.filter, call.clock.wall().as_millis());
+        let filter = filter.map_err(|error| invalid("INVALID_FILTER", error))?;
+        let columns = Columns::parse(&request.columns);
+        let columns = columns.map_err(|error| invalid("INVALID_COLUMNS", error))?;
+        let (lanes, partition_count) = super::lanes(call, request).await?;
+        Ok(Self {
+            call,
+            request,
+            search: Search::new(&request.search, request.search_in),
+            filter,
+            columns,
+            encodings: Encodings {
+                key: request.key_format,
+                value: request.value_format,
+            },
+            keeps_records,
+            limit,
+            lanes,
+            partition_count,
+            scanned_records: 0,
+            scanned_bytes: 0,
+        })
+    }
+
+    /// The matches, by timestamp and in each partition's order.
+    pub(super) async fn run(&mut self) -> Result<Vec<Found>, ApiError> {
+        Box::pin(self.rounds()).await?;
+        let (_, bytes_max) = self.budget();
+        Box::pin(transactions::resolve(
+            self.call,
+            &mut self.lanes,
+            bytes_max / 4,
+        ))
+        .await;
+        Ok(lane::merge(&mut self.lanes, self.limit))
+    }
+
+    /// The part of a response that says what was scanned.
+    pub(super) fn coverage(&self) -> Value {
+        json!({
+            "complete": self.lanes.iter().all(Lane::is_complete),
+            "partitions": self.lanes.iter().map(Lane::json).collect::<Value>(),
+            "partition_count": self.partition_count,
+            "read_records": self.scanned_records,
+            "read_bytes": self.scanned_bytes,
+            "missing_fields": self.filter.missing_fields(),
+        })
+    }
+
+    const fn budget(&self) -> (Duration, usize) {
+        if self.request.quick {
             QUICK_BUDGET
         } else {
             BUDGET
-        };
+        }
+    }
+
+    async fn rounds(&mut self) -> Result<(), ApiError> {
+        let (time_max, bytes_max) = self.budget();
         let deadline = self.call.clock.now() + time_max;
         let round_bytes = bytes_max / 4;
         let mut offsets = (2 * self.limit / self.lanes.len().max(1)).clamp(1, 8) as i64;
@@ -59,8 +160,19 @@ impl Scanner<'_> {
                 return Ok(());
             }
             let span: i64 = windows.values().map(|w| w.range.end - w.range.start).sum();
-            let before = self.scanned_bytes;
-            self.round(windows, partition_bytes).await?;
+            let (before, began) = (self.scanned_bytes, self.call.clock.now());
+            let (stable, unstable): (Windows, Windows) = windows
+                .into_iter()
+                .partition(|(_, window)| window.is_stable);
+            for (windows, isolation) in [
+                (stable, IsolationLevel::ReadCommitted),
+                (unstable, IsolationLevel::ReadUncommitted),
+            ] {
+                if !windows.is_empty() {
+                    self.round(windows, fetcher_options(isolation, partition_bytes))
+                        .await?;
+                }
+            }
             if self.scanned_bytes >= bytes_max
                 || self.memory() >= MATCHES_MEMORY_MAX
                 || self.call.clock.now() >= deadline
@@ -69,7 +181,12 @@ impl Scanner<'_> {
             }
             let offset_bytes = ((self.scanned_bytes - before) as i64 / span).max(1);
             let affordable = (round_bytes / count) as i64 / offset_bytes;
-            offsets = (offsets * WINDOW_GROWTH).min(affordable).max(1);
+            let elapsed = self.call.clock.now().since(began).as_millis().max(1);
+            let in_time = offsets * ROUND_TIME.as_millis() as i64 / elapsed as i64;
+            offsets = (offsets * WINDOW_GROWTH)
+                .min(affordable)
+                .min(in_time)
+                .max(1);
             partition_bytes = offsets * offset_bytes;
         }
     }
@@ -92,7 +209,12 @@ impl Scanner<'_> {
     }
 
     /// Reads the windows. A failure ends the lanes that it leaves unfinished, and only those.
-    async fn round(&mut self, mut windows: Windows, partition_bytes: i64) -> Result<(), ApiError> {
+    async fn round(
+        &mut self,
+        mut windows: Windows,
+        mut options: FetcherOptions,
+    ) -> Result<(), ApiError> {
+        options.shows_transactions = !self.request.read_committed;
         let topic = &self.call.topic;
         let mut ranges = Vec::new();
         for (partition, window) in &windows {
@@ -103,18 +225,6 @@ impl Scanner<'_> {
                 stop: Stop::Offset(Offset::new(window.range.end)),
             });
         }
-        let options = FetcherOptions {
-            max_wait: Duration::from_millis(100),
-            max_bytes: FETCH_BYTES_MAX,
-            partition_max_bytes: (partition_bytes + (32 << 10)).min(1 << 20) as i32,
-            batch_memory_max: BATCH_MEMORY_MAX,
-            headers_max: Some(HEADERS_MAX),
-            isolation: match self.request.read_committed {
-                true => IsolationLevel::ReadCommitted,
-                false => IsolationLevel::ReadUncommitted,
-            },
-            ..FetcherOptions::default()
-        };
         let mut fetcher = Fetcher::open(self.call.cluster.client.clone(), &ranges, options).await?;
         let read = tokio::time::timeout(ROUND_TIMEOUT, self.read(&mut fetcher, &mut windows)).await;
         let (failure, only) = match read {
@@ -147,33 +257,64 @@ impl Scanner<'_> {
     ) -> Result<(), ClientError> {
         let direction = self.request.direction;
         let (mut memory, mut next_yield) = (self.memory(), self.scanned_bytes + YIELD_BYTES);
-        while memory < MATCHES_MEMORY_MAX
-            && let Some(record) = fetcher.next().await?
-        {
+        while memory < MATCHES_MEMORY_MAX {
+            // Only between records: a timeout here must not drop one that the fetcher has passed.
+            if self.scanned_bytes >= next_yield {
+                next_yield = self.scanned_bytes + YIELD_BYTES;
+                tokio::task::yield_now().await;
+            }
+            let Some(record) = fetcher.next().await? else {
+                break;
+            };
+            self.scanned_bytes += content::size(&record) + RECORD_OVERHEAD_BYTES;
             let Some(window) = windows.get_mut(&record.partition) else {
                 continue;
             };
+            let transaction = match fetcher.transaction() {
+                None => None,
+                Some(batch) if batch.is_marker => continue,
+                Some(batch) if batch.is_aborted => Some(Transaction::Aborted),
+                Some(_) if window.is_stable => Some(Transaction::Committed),
+                Some(batch) => Some(Transaction::Pending(batch.producer_id)),
+            };
             let rank = direction.rank(record.timestamp.as_millis());
-            let found = self.search.matches(&record).then(|| {
-                let (json, memory) = content::render(&record, self.request.full);
-                let offset = record.offset.get();
+            let view = content::view(&record, self.encodings);
+            let found = (self.filter.matches(&view) && self.search.matches(&view)).then(|| {
+                let (kept, memory) = if self.keeps_records {
+                    (
+                        Kept::Record(record.clone().detached()),
+                        content::memory(&record),
+                    )
+                } else {
+                    let (json, memory) = content::render(&view, &self.columns, self.request.full);
+                    (Kept::Json(json), memory)
+                };
                 Found {
-                    offset,
+                    offset: view.offset,
                     rank,
-                    json,
+                    kept,
                     memory,
+                    transaction,
                 }
             });
             memory += found.as_ref().map_or(0, |found| found.memory);
             memory -= window.add(direction, rank, found);
             self.scanned_records += 1;
-            self.scanned_bytes += content::size(&record) + RECORD_OVERHEAD_BYTES;
-            if self.scanned_bytes >= next_yield {
-                next_yield = self.scanned_bytes + YIELD_BYTES;
-                tokio::task::yield_now().await;
-            }
         }
         Ok(())
+    }
+}
+
+pub(super) fn fetcher_options(isolation: IsolationLevel, partition_bytes: i64) -> FetcherOptions {
+    FetcherOptions {
+        max_wait: Duration::from_millis(100),
+        max_bytes: FETCH_BYTES_MAX,
+        partition_max_bytes: (partition_bytes + (32 << 10)).min(1 << 20) as i32,
+        batch_memory_max: BATCH_MEMORY_MAX,
+        headers_max: Some(HEADERS_MAX),
+        isolation,
+        shows_transactions: true,
+        ..FetcherOptions::default()
     }
 }
 

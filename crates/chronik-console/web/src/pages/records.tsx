@@ -2,22 +2,28 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { asError } from "../api";
-import { count, counted, dateTime, MISSING, sum } from "../format";
+import type { ApiError } from "../api";
+import { count, counted, MISSING, size, sum } from "../format";
 import { setParameters, useLocation } from "../route";
-import { Badge, Empty, Failure, Icon, Message, Notice } from "../ui/basics";
-import { Options } from "../ui/dialog";
+import { Badge, Empty, Failure, Message, Meter, Notice } from "../ui/basics";
 import { type Column, Table } from "../ui/table";
+import { Controls, integer } from "./records/controls";
+import { Export } from "./records/export";
 import { RecordList } from "./records/list";
-import { type Coverage, exportLines, length, type Request, type Scan, TAIL_RECORDS_MAX, useScan } from "./records/scan";
+import {
+  type Coverage,
+  type KafkaRecord,
+  length,
+  type Request,
+  type Scan,
+  TAIL_RECORDS_MAX,
+  useScan,
+} from "./records/scan";
+import { Send, SendButton } from "./records/send";
 import type { Topic } from "./topic";
 
-const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", time: "Time", tail: "Live" };
-const PARTS = { all: "Everywhere", key: "In keys", value: "In values", headers: "In headers" };
-
-function integer(text: string | null): number | undefined {
-  return text && /^\d+$/.test(text) ? Number(text) : undefined;
-}
+/** What a full page holds, by where it starts. */
+const PAGE_NAMES: Record<string, string> = { newest: "Newest", oldest: "Oldest" };
 
 function toRequest(query: URLSearchParams, from: string, topic: Topic): Request {
   const partition = integer(query.get("partition"));
@@ -32,6 +38,10 @@ function toRequest(query: URLSearchParams, from: string, topic: Topic): Request 
     time_ms: from === "time" ? integer(query.get("time")) : undefined,
     search: query.get("q") ?? "",
     search_in: (query.get("in") ?? "all") as Request["search_in"],
+    filter: query.get("filter") ?? "",
+    columns: query.get("columns") ?? "",
+    key_format: (query.get("key") ?? "auto") as Request["key_format"],
+    value_format: (query.get("value") ?? "auto") as Request["value_format"],
     read_committed: query.has("committed"),
   };
 }
@@ -46,15 +56,29 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
   const refresh = (): void => setRefreshes(refreshes + 1);
   const hasMore = !isTail && scan.coverage.some((partition) => length(partition.remaining) > 0);
   const only = request.ranges?.length === 1 ? request.ranges[0] : undefined;
+  const [dialog, setDialog] = useState<"export" | "send" | KafkaRecord>();
+  const close = (): void => setDialog(undefined);
+  const open = (what: typeof dialog): void => {
+    // The dialog's numbers must not change under it.
+    if (scan.isRunning) scan.stop();
+    setDialog(what);
+  };
+  const source = { topic: topic.name, request, scan, onClose: close };
+  const isEmpty = scan.records.length === 0;
+  const more = request.direction === "backward" ? "Load older records" : "Load newer records";
   return (
     <>
-      <Controls topic={topic} from={from} query={query} refresh={refresh} />
-      {scan.error && scan.coverage.length === 0 ? (
+      <Controls topic={topic} from={from} query={query} scan={scan} refresh={refresh} />
+      {dialog === "export" && <Export {...source} />}
+      {dialog && dialog !== "export" && <Send {...source} record={dialog === "send" ? undefined : dialog} />}
+      {scan.error && /^INVALID_(FILTER|COLUMNS)$/.test(scan.error.code) ? (
+        <Mistake error={scan.error} request={request} />
+      ) : scan.error && scan.coverage.length === 0 ? (
         <Failure error={scan.error} retry={refresh} />
       ) : (
         <div class="card">
           <div class="coverage">
-            <Account scan={scan} isTail={isTail} />
+            <Account scan={scan} from={from} />
             <div class="actions">
               {scan.isRunning && (
                 <button type="button" onClick={scan.stop}>
@@ -66,7 +90,14 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
                   {isTail ? "Resume" : "Refresh"}
                 </button>
               )}
-              {!isTail && <Export topic={topic.name} request={request} scan={scan} />}
+              {!isTail && (
+                <>
+                  <button type="button" disabled={isEmpty} onClick={() => open("export")}>
+                    Export
+                  </button>
+                  <SendButton label="Send to topic" isEmpty={isEmpty} onClick={() => open("send")} />
+                </>
+              )}
             </div>
           </div>
           <Gaps scan={scan} />
@@ -74,119 +105,26 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
             <div class="scroll">
               <RecordList
                 topic={topic.name}
-                records={scan.records}
-                search={request.search ?? ""}
+                scan={scan}
+                request={request}
+                onSend={open}
                 opened={only?.start}
                 onOpen={() => isTail && scan.stop()}
               />
             </div>
           ) : (
-            <NoRecords scan={scan} isTail={isTail} isSearch={!!request.search} />
+            <NoRecords scan={scan} isTail={isTail} request={request} />
           )}
           {hasMore && !scan.isRunning && (
             <div class="more">
               <button type="button" onClick={scan.resume}>
-                {request.direction === "backward" ? "Load older records" : "Load newer records"}
+                {scan.isStopped ? "Continue" : more}
               </button>
             </div>
           )}
         </div>
       )}
     </>
-  );
-}
-
-function Controls({
-  topic,
-  from,
-  query,
-  refresh,
-}: {
-  topic: Topic;
-  from: string;
-  query: URLSearchParams;
-  refresh: () => void;
-}): JSX.Element {
-  const time = integer(query.get("time"));
-  const bind = (name: string, fallback = "") => ({
-    value: query.get(name) ?? fallback,
-    onChange: (event: { currentTarget: { value: string } }) => setParameters({ [name]: event.currentTarget.value }),
-  });
-  const start = (id: string): void =>
-    setParameters({
-      from: id === "newest" ? undefined : id,
-      offset: undefined,
-      time: id === "time" ? Date.now() - 300_000 : undefined,
-    });
-  // The text fields are uncontrolled, because the page renders again while the user types.
-  return (
-    <div class="toolbar">
-      <span class="segments">
-        {Object.entries(STARTS).map(([id, label]) => (
-          <button key={id} type="button" aria-pressed={id === from} onClick={() => start(id)}>
-            {label}
-          </button>
-        ))}
-      </span>
-      {from === "offset" && (
-        <input
-          key={query.get("offset")}
-          class="short"
-          type="number"
-          min={0}
-          aria-label="Offset"
-          placeholder="Offset"
-          defaultValue={query.get("offset") ?? ""}
-          onChange={bind("offset").onChange}
-        />
-      )}
-      {from === "time" && (
-        <input
-          type="datetime-local"
-          step={1}
-          aria-label="Time"
-          defaultValue={time === undefined ? "" : dateTime(time).slice(0, 19).replace(" ", "T")}
-          onChange={(event) => setParameters({ time: Date.parse(event.currentTarget.value) || undefined })}
-        />
-      )}
-      <select aria-label="Partition" {...bind("partition")}>
-        <option value="">All partitions</option>
-        {topic.partitions.map(({ partition }) => (
-          <option key={partition} value={partition}>
-            Partition {partition}
-          </option>
-        ))}
-      </select>
-      <form
-        class="search"
-        onSubmit={(event) => {
-          event.preventDefault();
-          setParameters({ q: String(new FormData(event.currentTarget).get("q")) });
-          refresh();
-        }}
-      >
-        <Icon name="search" />
-        <input
-          name="q"
-          type="search"
-          aria-label="Search records"
-          placeholder="Search, then Enter"
-          defaultValue={query.get("q") ?? ""}
-        />
-        <kbd>/</kbd>
-      </form>
-      <select aria-label="Search in" {...bind("in", "all")}>
-        <Options of={PARTS} />
-      </select>
-      <label class="check" title="Hide the records of open and aborted transactions">
-        <input
-          type="checkbox"
-          checked={query.has("committed")}
-          onChange={() => setParameters({ committed: query.has("committed") ? undefined : 1 })}
-        />{" "}
-        Committed only
-      </label>
-    </div>
   );
 }
 
@@ -200,12 +138,12 @@ const COVERAGE: Column<Coverage>[] = [
   { label: "Whole log", kind: "wide", cell: (of) => span(of.log) },
 ];
 
-function Account({ scan, isTail }: { scan: Scan; isTail: boolean }): JSX.Element {
+function Account({ scan, from }: { scan: Scan; from: string }): JSX.Element {
   const { coverage, records, isRunning, skipped } = scan;
   const scanned = sum(coverage, (of) => length(of.scanned));
   const remaining = sum(coverage, (of) => length(of.remaining));
-  const hasFailed = coverage.some((of) => of.error);
-  if (isTail) {
+  const hasFailed = !!scan.error || coverage.some((of) => of.error);
+  if (from === "tail") {
     return (
       <div>
         <Badge tone={isRunning ? "good" : "plain"}>{isRunning ? "Live" : "Paused"}</Badge> Scanned{" "}
@@ -218,13 +156,26 @@ function Account({ scan, isTail }: { scan: Scan; isTail: boolean }): JSX.Element
     );
   }
   const isComplete = coverage.length > 0 && remaining === 0 && !hasFailed;
+  const partial = scan.isStopped ? "Stopped" : `${PAGE_NAMES[from] ?? "First"} ${count(records.length)}`;
+  const share = scanned / (scanned + remaining);
+  if (coverage.length === 0)
+    return (
+      <div>
+        <Badge>{isRunning ? "Scanning" : partial}</Badge>
+      </div>
+    );
   return (
     <details>
       <summary>
         <Badge tone={isComplete ? "good" : hasFailed ? "bad" : "plain"}>
-          {isRunning ? "Scanning" : isComplete ? "Complete" : "Incomplete"}
+          {isRunning ? "Scanning" : isComplete ? "Complete" : hasFailed ? "Incomplete" : partial}
         </Badge>{" "}
         {counted(records.length, "record")} from {count(scanned)} of {counted(scanned + remaining, "offset")}.{" "}
+        {(isRunning || scan.isStopped) && (
+          <Meter share={share}>
+            {Math.floor(100 * share)} %, {size(scan.readBytes)} read
+          </Meter>
+        )}{" "}
         <span class="hint">Which offsets?</span>
       </summary>
       <Table rows={coverage} columns={COVERAGE} empty={null} />
@@ -248,6 +199,12 @@ function Gaps({ scan }: { scan: Scan }): JSX.Element {
           are missing. <Message text={failed[0]?.error ?? ""} />
         </Notice>
       )}
+      {!!scan.missingFields?.length && (
+        <Notice tone="warn">
+          No scanned record has the field <code>{scan.missingFields.join(", ")}</code>. Names are case-sensitive, and
+          the key and headers are <code>$key</code> and <code>$headers.NAME</code>.
+        </Notice>
+      )}
       {deleted > 0 && (
         <Notice tone="warn">{count(deleted)} of the requested offsets were deleted before they could be read.</Notice>
       )}
@@ -255,51 +212,37 @@ function Gaps({ scan }: { scan: Scan }): JSX.Element {
   );
 }
 
-function NoRecords({ scan, isTail, isSearch }: { scan: Scan; isTail: boolean; isSearch: boolean }): JSX.Element {
-  if (scan.isRunning) return <Empty title={isTail ? "Waiting for records" : "Scanning"} />;
-  if (isSearch)
+function NoRecords({ scan, isTail, request }: { scan: Scan; isTail: boolean; request: Request }): JSX.Element {
+  const { search, filter } = request;
+  if (scan.isRunning)
+    return <Empty title={isTail ? "Waiting for records" : search || filter ? "No match yet" : "Loading"} />;
+  if (search && !filter && /^[^\s"]+\s+(=|[!<>=]=|[<>])\s+\S/.test(search))
     return (
       <Empty title="No match in the scanned offsets">
-        The search finds substrings, and ignores the case of ASCII letters.
+        This looks like a filter, but the search finds only text.{" "}
+        <button type="button" class="link" onClick={() => setParameters({ q: undefined, filter: search })}>
+          Use it as the filter
+        </button>
       </Empty>
     );
+  if (search || filter || scan.isStopped) return <Empty title="No match in the scanned offsets" />;
   return <Empty title="No records here">Produce one, or choose Live to wait for new records.</Empty>;
 }
 
-function Export({ topic, request, scan }: { topic: string; request: Request; scan: Scan }): JSX.Element {
-  const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState<string>();
-  const download = async (): Promise<void> => {
-    setBusy(true);
-    setError(undefined);
-    try {
-      const link = document.createElement("a");
-      link.href = URL.createObjectURL(
-        new Blob(await exportLines(topic, request, scan.coverage), { type: "application/x-ndjson" }),
-      );
-      link.download = `${topic}.jsonl`;
-      link.click();
-      setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
-    } catch (thrown) {
-      setError(asError(thrown).message);
-    }
-    setBusy(false);
-  };
+/** A mistake in the filter or the columns, with its place marked. */
+function Mistake({ error, request }: { error: ApiError; request: Request }): JSX.Element {
+  const isFilter = error.code === "INVALID_FILTER";
+  const characters = [...((isFilter ? request.filter : request.columns) ?? ""), " "];
+  const at = Number(/\d+/.exec(error.message)?.[0]) - 1;
   return (
-    <>
-      <button
-        type="button"
-        disabled={isBusy || scan.isRunning || scan.records.length === 0}
-        title="Download the listed records, whole, as JSON lines"
-        onClick={download}
-      >
-        Export
-      </button>
-      {error && (
-        <Notice tone="bad">
-          The export failed. <Message text={error} />
-        </Notice>
-      )}
-    </>
+    <Notice tone="bad">
+      <strong>{isFilter ? "The filter is not valid." : "The columns are not valid."}</strong>{" "}
+      <Message text={error.message} />
+      <pre>
+        {characters.slice(0, at).join("")}
+        <mark>{characters[at]}</mark>
+        {characters.slice(at + 1).join("")}
+      </pre>
+    </Notice>
   );
 }

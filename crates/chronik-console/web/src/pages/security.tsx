@@ -256,10 +256,7 @@ function LimitFields({ limits }: { limits: Quota["limits"] }): JSX.Element {
         <Field key={name} label={name}>
           <input
             name={name}
-            type="number"
-            min={0}
-            step="any"
-            placeholder="No limit"
+            placeholder={name.endsWith("_byte_rate") ? "No limit; such as 10MB" : "No limit"}
             defaultValue={String(limits[name] ?? "")}
           />
         </Field>
@@ -272,7 +269,7 @@ function Quotas(): JSX.Element {
   const query = useQuery("GET /quotas", 10_000);
   /** Without fields, removes every limit. */
   const save = async ({ entity, limits: before }: Quota, fields?: Fields): Promise<string> => {
-    const changes = LIMITS.map(([name]) => [name, fields?.number(name) ?? null] as const);
+    const changes = LIMITS.map(([name]) => [name, fields?.text(name).trim() || null] as const);
     const limits = Object.fromEntries(changes.filter(([name, value]) => value !== null || name in before));
     if (Object.keys(limits).length === 0) throw new Error("set at least one limit");
     await call("PUT /quotas", { body: { entity, limits } });

@@ -116,7 +116,7 @@ function CreateTopic(): JSX.Element {
         </Field>
       </div>
       <Field label="Configuration" hint="Optional: one name=value per line.">
-        <textarea name="configs" rows={3} placeholder="cleanup.policy=compact" />
+        <textarea name="configs" rows={3} placeholder="retention.ms=7d" />
       </Field>
     </Action>
   );

@@ -3,10 +3,11 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { size } from "../../format";
+import { Copy } from "./clipboard";
 import type { KafkaRecord } from "./scan";
 
 export type Bytes = KafkaRecord["value"];
-type View = "JSON" | "Text" | "Hex";
+type View = "JSON" | "Integer" | "UUID" | "Text" | "Hex";
 
 /** More than this is shown only on request, so that a large record does not freeze the page. */
 const SHOWN_BYTES = 32 << 10;
@@ -37,6 +38,31 @@ function isJson(text: string | undefined): boolean {
   }
 }
 
+/** Decodes the escapes of visible characters beyond ASCII, so that `M\u00fcller` can be read. */
+function readable(json: string): string {
+  return json.replace(/\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}/gi, (escaped) => {
+    const character: string = JSON.parse(`"${escaped.toLowerCase()}"`);
+    return character > "\x7f" && !/[\p{C}\p{Z}]/u.test(character) ? character : escaped;
+  });
+}
+
+/** Where a search matches, roughly as on the node: in any case, and with any white space between its words. */
+function find(text: string, search: string): [number, number] | undefined {
+  const words = readable(search.slice(0, 500)).match(/[{}[\],:"]|[^\s{}[\],:"]+/g);
+  const pattern = words?.map((word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")).join("\\s*");
+  const match = pattern && new RegExp(pattern, "i").exec(text);
+  return match ? [match.index, match.index + match[0].length] : undefined;
+}
+
+const textOf = (bytes: Uint8Array): string => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
+
+/** The text of a list's cell. */
+export function previewText(bytes: NonNullable<Bytes>): string {
+  if (bytes.format === "hex") return hex(decode(bytes).subarray(0, 2048));
+  const text = bytes.decoded ?? bytes.text ?? textOf(decode(bytes));
+  return /^\s*[{["]/.test(text) ? readable(text) : text;
+}
+
 /** Indents the original tokens: parsing and printing would round large numbers. */
 function prettyJson(text: string): ComponentChildren[] {
   const tokens = text.match(JSON_TOKEN) ?? [];
@@ -56,7 +82,7 @@ function prettyJson(text: string): ComponentChildren[] {
     const kind = tokens[index + 1] === ":" ? "name" : token.startsWith('"') ? "string" : "literal";
     return (
       <span key={index} class={`json-${kind}`}>
-        {token}
+        {readable(token)}
       </span>
     );
   });
@@ -65,34 +91,50 @@ function prettyJson(text: string): ComponentChildren[] {
 /** One line, with the first match of a search marked. */
 export function Preview({ bytes, search = "" }: { bytes: Bytes; search?: string }): JSX.Element {
   if (!bytes || bytes.size === 0) return <i class="muted">{bytes ? "empty" : "null"}</i>;
-  if (bytes.text === undefined) return <span class="muted">{hex(decode(bytes).subarray(0, 64))}</span>;
-  const lower = (text: string): string => text.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
-  const at = search ? lower(bytes.text).indexOf(lower(search)) : -1;
-  if (at < 0) return <>{bytes.text.slice(0, 300)}</>;
-  const [start, end] = [at > 60 ? at - 40 : 0, at + search.length];
+  const text = previewText(bytes);
+  const match = find(text, search);
+  if (!match) return <span class={bytes.format === "hex" ? "muted" : undefined}>{text.slice(0, 400)}</span>;
+  const [at, end] = match;
+  const start = at > 60 ? at - 40 : 0;
   return (
     <>
       {start > 0 && "…"}
-      {bytes.text.slice(start, at)}
-      <mark>{bytes.text.slice(at, end)}</mark>
-      {bytes.text.slice(end, end + 300)}
+      {text.slice(start, at)}
+      <mark>{text.slice(at, end)}</mark>
+      {text.slice(end, end + 300)}
     </>
   );
 }
 
-export function Content({ label, bytes }: { label: string; bytes: NonNullable<Bytes> }): JSX.Element {
-  const views: View[] = isJson(bytes.text) ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
+export function Content({
+  label,
+  bytes,
+  isWhole,
+}: {
+  label: string;
+  bytes: NonNullable<Bytes>;
+  isWhole: boolean;
+}): JSX.Element {
+  const first: View | false = bytes.decoded
+    ? bytes.format === "uuid"
+      ? "UUID"
+      : "Integer"
+    : isJson(bytes.text) && "JSON";
+  const views: View[] = first ? [first, "Text", "Hex"] : ["Text", "Hex"];
   const [chosen, choose] = useState<View>();
   const [limit, setLimit] = useState(SHOWN_BYTES);
-  const view = chosen ?? (bytes.text === undefined ? "Hex" : views[0]);
+  const view = chosen ?? (bytes.format === "hex" ? "Hex" : views[0]);
   const shown = decode(bytes).subarray(0, limit);
-  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(shown);
+  const text = view === "Integer" || view === "UUID" ? (bytes.decoded ?? "") : textOf(shown);
+  const whole = (): string =>
+    view === "Hex" ? hex(decode(bytes)) : view === "Text" || view === "JSON" ? textOf(decode(bytes)) : text;
   return (
     <div class="content">
       <div>
         <h3>
           {label} <small>{size(bytes.size)}</small>
         </h3>
+        {isWhole && <Copy label={`Copy ${label.toLowerCase()}`} kind="link" text={whole} />}
         <span class="segments">
           {views.map((name) => (
             <button key={name} type="button" aria-pressed={name === view} onClick={() => choose(name)}>

@@ -3,35 +3,63 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { asError } from "../../api";
-import { count, dateTime } from "../../format";
+import { count, dateTime, MISSING, sum } from "../../format";
 import { topicHref } from "../../route";
-import { Icon, Message, Notice } from "../../ui/basics";
-import { Content, Preview } from "./content";
-import { type KafkaRecord, readWhole } from "./scan";
+import { Badge, Icon, Message, Notice } from "../../ui/basics";
+import { Copy } from "./clipboard";
+import { Content, Preview, previewText } from "./content";
+import { lineOf } from "./export";
+import { type KafkaRecord, type Request, readWhole, type Scan } from "./scan";
+import { SendButton } from "./send";
+
+/** The width of the cells' font and padding, and the least that the value gets, in pixels. */
+const [CHARACTER, PADDING, VALUE_MIN] = [7.6, 16, 300];
+const TIME = 176;
+const TRANSACTIONS = {
+  committed: "Its transaction was committed.",
+  aborted: "Its transaction was aborted: read_committed consumers skip it.",
+  open: "Its transaction is still open: read_committed consumers wait for it.",
+  pending: "Its transaction is open, or follows an open one: read_committed consumers have not received it.",
+};
 
 interface Props {
   topic: string;
-  records: KafkaRecord[];
-  search: string;
+  request: Request;
+  scan: Scan;
   /** The offset of a record that is open at first. */
   opened?: number;
   onOpen: () => void;
+  onSend: (record: KafkaRecord) => void;
 }
 
 export function RecordList(props: Props): JSX.Element {
+  const { records, columns } = props.scan;
+  // Each column is as wide as its content, up to a limit, and the value gets the rest.
+  const column = (label: string, max: number, text: (record: KafkaRecord) => string, kind?: string) => {
+    const longest = records.reduce((most, record) => Math.max(most, text(record).length), label.length * 0.9);
+    return { label, kind, width: Math.ceil(Math.min(longest, max) * CHARACTER) + PADDING };
+  };
+  const sized = [
+    column("Part.", 8, (record) => String(record.partition), "number"),
+    column("Offset", 26, (record) => count(record.offset), "number"),
+    column("Key", innerWidth >= 1600 ? 36 : 22, ({ key }) => (key ? previewText(key) : "null")),
+    ...columns.map((name, index) => column(name, 24, ({ fields }) => fields[index] ?? "")),
+  ];
   return (
-    <table class="records">
+    <table class="records" style={{ "--width": `${TIME + sum(sized, (of) => of.width) + VALUE_MIN}px` }}>
       <thead>
         <tr>
-          <th>Time</th>
-          <th class="number">Partition</th>
-          <th class="number">Offset</th>
-          <th>Key</th>
+          <th style={{ width: `${TIME}px` }}>Time</th>
+          {sized.map(({ label, kind, width }, index) => (
+            <th key={index} class={kind} style={{ width: `${width}px` }} title={index === 0 ? "Partition" : label}>
+              {label}
+            </th>
+          ))}
           <th>Value</th>
         </tr>
       </thead>
       <tbody>
-        {props.records.map((record) => (
+        {records.map((record) => (
           <Row key={`${record.partition}:${record.offset}`} {...props} record={record} />
         ))}
       </tbody>
@@ -39,33 +67,61 @@ export function RecordList(props: Props): JSX.Element {
   );
 }
 
-function Row({ topic, record, search, opened, onOpen }: Props & { record: KafkaRecord }): JSX.Element {
+function Row(props: Props & { record: KafkaRecord }): JSX.Element {
+  const { record, request, scan, opened, onOpen } = props;
+  const { key, transaction } = record;
   const [isOpen, setOpen] = useState(record.offset === opened);
-  const toggle = (): void => {
+  const toggle = (event: Event): void => {
+    // Selecting text, to search for it, ends with a click.
+    if (
+      !(event.target as Element).closest("button") &&
+      getSelection()?.toString() &&
+      (event.currentTarget as Element).contains(getSelection()?.anchorNode ?? null)
+    )
+      return;
     setOpen(!isOpen);
     onOpen();
   };
   return (
     <>
-      <tr class="record" onClick={toggle}>
+      <tr class={transaction === "aborted" ? "record aborted" : "record"} onClick={toggle}>
         <td>
-          <button type="button" aria-expanded={isOpen}>
-            <Icon name="chevron" /> {dateTime(record.timestamp_ms)}
+          <button type="button" aria-expanded={isOpen} title={dateTime(record.timestamp_ms)}>
+            <Icon name="chevron" /> {dateTime(record.timestamp_ms).replace(/\.\d+$/, "")}
           </button>
         </td>
-        <td class="number">{record.partition}</td>
-        <td class="number">{count(record.offset)}</td>
-        <td>
-          <Preview bytes={record.key} search={search} />
+        <td class="number" data-label="Partition">
+          {record.partition}
         </td>
-        <td>
-          <Preview bytes={record.value} search={search} />
+        <td class="number" data-label="Offset">
+          {count(record.offset)}
+        </td>
+        <td class="data key" data-label="Key" title={key ? previewText(key).slice(0, 200) : undefined}>
+          <Preview bytes={key} search={request.search} />
+        </td>
+        {record.fields.map((text, index) => (
+          <td
+            key={index}
+            class="data chosen"
+            data-label={scan.columns[index]}
+            title={text ?? "The record has no such field"}
+          >
+            {text ?? <span class="muted">{MISSING}</span>}
+          </td>
+        ))}
+        <td class="data value">
+          {transaction && transaction !== "committed" && (
+            <span title={TRANSACTIONS[transaction]}>
+              <Badge tone={transaction === "aborted" ? "bad" : "warn"}>{transaction}</Badge>{" "}
+            </span>
+          )}
+          <Preview bytes={record.value} search={request.search} />
         </td>
       </tr>
       {isOpen && (
         <tr class="detail">
-          <td colSpan={5}>
-            <Detail topic={topic} preview={record} />
+          <td colSpan={5 + record.fields.length}>
+            <Detail {...props} />
           </td>
         </tr>
       )}
@@ -73,12 +129,12 @@ function Row({ topic, record, search, opened, onOpen }: Props & { record: KafkaR
   );
 }
 
-function Detail({ topic, preview }: { topic: string; preview: KafkaRecord }): JSX.Element {
+function Detail({ topic, request, record: preview, onSend }: Props & { record: KafkaRecord }): JSX.Element {
   const [record, setRecord] = useState(preview);
   const [error, setError] = useState<string>();
   useEffect(() => {
     if (!preview.truncated) return;
-    readWhole(topic, preview).then(
+    readWhole(topic, request, preview).then(
       (whole) => (whole ? setRecord(whole) : setError("the record has been deleted")),
       (thrown) => setError(asError(thrown).message),
     );
@@ -92,12 +148,12 @@ function Detail({ topic, preview }: { topic: string; preview: KafkaRecord }): JS
       )}
       <div class="parts">
         {record.value ? (
-          <Content label="Value" bytes={record.value} />
+          <Content label="Value" bytes={record.value} isWhole={!record.truncated} />
         ) : (
           <p class="muted">The value is null: in a compacted topic, a tombstone.</p>
         )}
         <div>
-          {record.key && <Content label="Key" bytes={record.key} />}
+          {record.key && <Content label="Key" bytes={record.key} isWhole={!record.truncated} />}
           {record.headers.length > 0 && (
             <div>
               <h3>Headers</h3>
@@ -105,15 +161,24 @@ function Detail({ topic, preview }: { topic: string; preview: KafkaRecord }): JS
                 {record.headers.map(({ key, value }, index) => (
                   <div key={index}>
                     <dt>{key.text ?? <Preview bytes={key} />}</dt>
-                    <dd>{value?.text || <Preview bytes={value} />}</dd>
+                    <dd>{(value?.format === "text" && value.text) || <Preview bytes={value} />}</dd>
                   </div>
                 ))}
               </dl>
             </div>
           )}
-          <a href={topicHref(topic, "records", { from: "offset", partition: record.partition, offset: record.offset })}>
-            Link to this record
-          </a>
+          <p class="muted">
+            {dateTime(record.timestamp_ms)}. {preview.transaction && TRANSACTIONS[preview.transaction]}
+          </p>
+          <div class="toolbar">
+            <Copy label="Copy record" title="As a line for chronik produce --json" text={() => lineOf(topic, record)} />
+            <SendButton label="Send record" onClick={() => onSend(preview)} />
+            <a
+              href={topicHref(topic, "records", { from: "offset", partition: record.partition, offset: record.offset })}
+            >
+              Link to this record
+            </a>
+          </div>
         </div>
       </div>
     </>

@@ -9,16 +9,16 @@ export type Request = Body<typeof ROUTE>;
 type Page = Response<typeof ROUTE>;
 export type Coverage = Page["partitions"][number];
 export type KafkaRecord = Page["records"][number];
+export type Ranges = NonNullable<Request["ranges"]>;
 type Offsets = Coverage["scanned"];
 
 const PAGE = 50;
 export const TAIL_RECORDS_MAX = 200;
 const TAIL_INTERVAL_MS = 1000;
-const EXPORT_CHARACTERS_MAX = 256 << 20;
 
 export const length = (offsets: Offsets): number => (offsets ? offsets.end - offsets.start : 0);
 
-function union(one: Offsets, other: Offsets): Offsets {
+export function union(one: Offsets, other: Offsets): Offsets {
   if (!one || !other) return one ?? other;
   return { start: Math.min(one.start, other.start), end: Math.max(one.end, other.end) };
 }
@@ -37,7 +37,7 @@ function extend(coverage: Coverage[], page: Page): Coverage[] {
   return [...known.values()];
 }
 
-function ranges(coverage: Coverage[], part: "scanned" | "remaining"): NonNullable<Request["ranges"]> {
+export function ranges(coverage: Coverage[], part: "scanned" | "remaining"): Ranges {
   return coverage.flatMap((of) => (length(of[part]) > 0 ? [{ partition: of.partition, ...of[part] }] : []));
 }
 
@@ -46,11 +46,30 @@ export interface Scan {
   coverage: Coverage[];
   /** Of a tail: the offsets that it passed over to keep up. */
   skipped: number;
+  /** The names of each record's `fields`. */
+  columns: string[];
+  /** The filter's fields that no record has had; undefined until one is read. */
+  missingFields?: string[];
+  readBytes: number;
   isRunning: boolean;
+  /** Whether the user has stopped it. */
+  isStopped?: boolean;
   error?: ApiError;
 }
 
-const START: Scan = { records: [], coverage: [], skipped: 0, isRunning: true };
+const START: Scan = { records: [], coverage: [], skipped: 0, columns: [], readBytes: 0, isRunning: true };
+
+/** A scan after one more response, apart from its records. */
+function advance(scan: Scan, page: Page): Scan {
+  const missing = page.missing_fields.filter((name) => scan.missingFields?.includes(name) ?? true);
+  return {
+    ...scan,
+    coverage: extend(scan.coverage, page),
+    columns: page.columns,
+    missingFields: page.read_records > 0 ? missing : scan.missingFields,
+    readBytes: scan.readBytes + page.read_bytes,
+  };
+}
 
 /** Continues a scan until it has another page of records, or cannot go on. */
 async function browse(
@@ -60,16 +79,15 @@ async function browse(
   signal: AbortSignal,
   show: (scan: Scan) => void,
 ): Promise<void> {
-  let { records, coverage } = scan;
-  const wanted = records.length + PAGE;
+  const wanted = (Math.floor(scan.records.length / PAGE) + 1) * PAGE;
   for (;;) {
+    const { records, coverage } = scan;
     const rest = coverage.length > 0 && { ranges: ranges(coverage, "remaining"), time_ms: undefined };
     const page = await call(ROUTE, { topic, signal, body: { ...request, ...rest, limit: wanted - records.length } });
-    records = [...records, ...page.records];
-    coverage = extend(coverage, page);
     const canContinue = page.partitions.some((partition) => !partition.error && length(partition.remaining) > 0);
-    const isRunning = canContinue && records.length < wanted;
-    show({ records, coverage, skipped: 0, isRunning });
+    const isRunning = canContinue && records.length + page.records.length < wanted;
+    scan = { ...advance(scan, page), records: [...records, ...page.records], isRunning };
+    show(scan);
     if (!isRunning) return;
   }
 }
@@ -82,10 +100,9 @@ async function tail(
   signal: AbortSignal,
   show: (scan: Scan) => void,
 ): Promise<void> {
-  let { records, coverage, skipped } = scan;
-  let partitionCount = coverage.length;
+  let partitionCount = scan.coverage.length;
   while (!signal.aborted) {
-    const cursors = new Map(coverage.map((of) => [of.partition, of.scanned?.end]));
+    const cursors = new Map(scan.coverage.map((of) => [of.partition, of.scanned?.end]));
     const partitions =
       request.ranges?.map((range) => range.partition) ?? Array.from({ length: partitionCount }, (_, id) => id);
     const next = partitions.map((partition) => ({ partition, start: cursors.get(partition) }));
@@ -95,17 +112,21 @@ async function tail(
         signal,
         body: { ...request, ranges: next.length > 0 ? next : undefined, quick: true },
       });
+      let { skipped } = scan;
       for (const now of page.partitions) {
         if (cursors.get(now.partition) !== undefined) skipped += length(now.remaining) + now.deleted;
       }
       partitionCount = page.partition_count;
-      records = [...page.records, ...records].slice(0, TAIL_RECORDS_MAX);
-      coverage = extend(coverage, page);
-      show({ records, coverage, skipped, isRunning: true });
+      scan = {
+        ...advance(scan, page),
+        records: [...page.records, ...scan.records].slice(0, TAIL_RECORDS_MAX),
+        skipped,
+      };
+      show(scan);
     } catch (thrown) {
       const error = asError(thrown);
       if (signal.aborted || (error.status >= 400 && error.status < 500)) throw error;
-      show({ records, coverage, skipped, isRunning: true, error });
+      show({ ...scan, error });
     }
     await pause(TAIL_INTERVAL_MS);
   }
@@ -123,8 +144,9 @@ export function useScan(
     running.current.abort();
     running.current = new AbortController();
     const { signal } = running.current;
-    setScan({ ...from, isRunning: true, error: undefined });
-    (isTail ? tail : browse)(topic, request, from, signal, setScan).catch((thrown) => {
+    const resumed = { ...from, isRunning: true, isStopped: false, error: undefined };
+    setScan(resumed);
+    (isTail ? tail : browse)(topic, request, resumed, signal, setScan).catch((thrown) => {
       if (!signal.aborted) setScan((last) => ({ ...last, isRunning: false, error: asError(thrown) }));
     });
   };
@@ -134,49 +156,29 @@ export function useScan(
   }, [topic, JSON.stringify(request), isTail, generation]);
   const stop = (): void => {
     running.current.abort();
-    setScan((last) => ({ ...last, isRunning: false }));
+    setScan((last) => ({ ...last, isRunning: false, isStopped: true }));
   };
   return { ...scan, stop, resume: () => run(scan) };
 }
 
+export const rangeOf = ({ partition, offset }: KafkaRecord): Ranges => [{ partition, start: offset, end: offset + 1 }];
+
 /** One record with all its bytes; undefined if it no longer exists. */
-export async function readWhole(topic: string, { partition, offset }: KafkaRecord): Promise<KafkaRecord | undefined> {
+export async function readWhole(
+  topic: string,
+  { key_format, value_format }: Request,
+  record: KafkaRecord,
+): Promise<KafkaRecord | undefined> {
   const body: Request = {
     direction: "forward",
     full: true,
     limit: 1,
-    ranges: [{ partition, start: offset, end: offset + 1 }],
+    ranges: rangeOf(record),
+    key_format,
+    value_format,
   };
   const page = await call(ROUTE, { topic, body });
   const error = page.partitions[0]?.error;
   if (error) throw new Error(error);
   return page.records[0];
-}
-
-/** Every match within the scanned offsets, whole, as lines of JSON. It fails rather than leave one out. */
-export async function exportLines(topic: string, request: Request, coverage: Coverage[]): Promise<string[]> {
-  const lines: string[] = [];
-  let [rest, characters] = [ranges(coverage, "scanned"), 0];
-  while (rest.length > 0) {
-    const body: Request = {
-      ...request,
-      direction: "forward",
-      time_ms: undefined,
-      ranges: rest,
-      full: true,
-      limit: 1000,
-    };
-    const page = await call(ROUTE, { topic, body });
-    const failed = page.partitions.find((partition) => partition.error || partition.deleted > 0);
-    if (failed)
-      throw new Error(`partition ${failed.partition}: ${failed.error ?? "some of the records have been deleted"}`);
-    for (const { truncated: _, ...record } of page.records) {
-      const line = `${JSON.stringify({ topic, ...record })}\n`;
-      characters += line.length;
-      lines.push(line);
-    }
-    if (characters > EXPORT_CHARACTERS_MAX) throw new Error("the export is larger than 256 MiB; use `chronik consume`");
-    rest = ranges(page.partitions, "remaining");
-  }
-  return lines;
 }

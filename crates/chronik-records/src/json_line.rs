@@ -1,35 +1,44 @@
-//! Records as lines of JSON: what `consume --json` prints and `produce --json` reads.
+//! Records as lines of JSON: what `consume --json` and the console's export write, and `produce --json` reads.
 //!
 //! Keeps: what one prints the other reads back to the same bytes. Text is text where it is UTF-8;
 //! anything else is base64 under a name that says so (`key_base64`, `value_base64`). Headers are an
 //! object, or a list of objects where a key repeats or is not text. The timestamp is in
 //! milliseconds; RFC 3339 is read too. A key or value that is JSON other than a string or null is
-//! taken as its text, byte for byte. `topic` and `offset` are printed, and not produced.
+//! taken as its text, byte for byte. `topic`, `offset` and `transaction` are printed, and not produced.
+//! A record of the console's API, which release 0.1.0 exported, is read too.
 
+mod listed;
+
+use std::collections::BTreeSet;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use chronik_client::FetchedRecord;
 use chronik_protocol::RecordHeader;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::time::parse_time;
+use crate::Record;
+use crate::time::parse_time;
 
 /// A record as it was read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Given {
-    pub(crate) partition: Option<i32>,
+pub struct Given {
+    /// The partition to produce to.
+    pub partition: Option<i32>,
     /// Whether the line has an offset, so that `partition` is that of the topic it was consumed from.
-    pub(crate) is_consumed: bool,
-    pub(crate) timestamp: Option<i64>,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
-    pub(crate) headers: Vec<RecordHeader>,
+    pub is_consumed: bool,
+    /// Milliseconds since 1970.
+    pub timestamp: Option<i64>,
+    /// The key.
+    pub key: Option<Bytes>,
+    /// The value.
+    pub value: Option<Bytes>,
+    /// The headers in order.
+    pub headers: Vec<RecordHeader>,
 }
 
 #[derive(Deserialize)]
@@ -37,6 +46,8 @@ pub(crate) struct Given {
 struct Line {
     #[serde(default, rename = "topic")]
     _topic: Option<String>,
+    #[serde(default, rename = "transaction")]
+    _transaction: Option<String>,
     #[serde(default)]
     offset: Option<i64>,
     #[serde(default)]
@@ -81,8 +92,11 @@ impl<'de> Deserialize<'de> for Text {
 }
 
 /// Reads a line; `now` is what relative times count from.
-pub(crate) fn read(line: &[u8], now: i64) -> Result<Given, String> {
-    let line: Line = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
+    let line: Line = match serde_json::from_slice(line) {
+        Ok(line) => line,
+        Err(error) => return listed::read(line).unwrap_or_else(|| Err(error.to_string())),
+    };
     let timestamp = match line.timestamp {
         None => None,
         Some(Time::Millis(millis)) => Some(millis),
@@ -171,20 +185,23 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 }
 
 /// A record as it is printed.
-pub(crate) struct Printed<'a>(pub(super) &'a FetchedRecord);
+pub struct Printed<'a>(pub Record<'a>);
 
 impl Serialize for Printed<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let record = self.0;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("topic", &*record.topic)?;
-        map.serialize_entry("partition", &record.partition.get())?;
-        map.serialize_entry("offset", &record.offset.get())?;
-        map.serialize_entry("timestamp", &record.timestamp.as_millis())?;
-        entry(&mut map, "key", "key_base64", record.key.as_deref())?;
-        entry(&mut map, "value", "value_base64", record.value.as_deref())?;
+        map.serialize_entry("topic", record.topic)?;
+        map.serialize_entry("partition", &record.partition)?;
+        map.serialize_entry("offset", &record.offset)?;
+        map.serialize_entry("timestamp", &record.timestamp_ms)?;
+        entry(&mut map, "key", "key_base64", record.key)?;
+        entry(&mut map, "value", "value_base64", record.value)?;
         if !record.headers.is_empty() {
-            map.serialize_entry("headers", &PrintedHeaders(&record.headers))?;
+            map.serialize_entry("headers", &PrintedHeaders(record.headers))?;
+        }
+        if let Some(state) = record.uncommitted {
+            map.serialize_entry("transaction", state)?;
         }
         map.end()
     }
@@ -208,14 +225,14 @@ struct PrintedHeaders<'a>(&'a [RecordHeader]);
 impl PrintedHeaders<'_> {
     /// The pairs, if an object can say them.
     fn texts(&self) -> Option<Vec<(&str, Option<&str>)>> {
-        let mut texts: Vec<(&str, Option<&str>)> = Vec::new();
+        let (mut texts, mut keys) = (Vec::new(), BTreeSet::new());
         for header in self.0 {
             let key = std::str::from_utf8(&header.key).ok()?;
             let value = match &header.value {
                 None => None,
                 Some(value) => Some(std::str::from_utf8(value).ok()?),
             };
-            if texts.iter().any(|(other, _)| *other == key) {
+            if !keys.insert(key) {
                 return None;
             }
             texts.push((key, value));
@@ -250,8 +267,6 @@ impl Serialize for PrintedHeader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::{Offset, PartitionId, Timestamp};
-
     use super::*;
 
     fn header(key: &'static [u8], value: Option<&'static [u8]>) -> RecordHeader {
@@ -261,15 +276,15 @@ mod tests {
         }
     }
 
-    fn record(headers: Vec<RecordHeader>) -> FetchedRecord {
-        FetchedRecord {
-            topic: "t".into(),
-            partition: PartitionId::new(3),
-            offset: Offset::new(7),
-            timestamp: Timestamp::from_millis(1000),
-            key: Some(Bytes::from_static(b"\xff\x00")),
-            value: Some(Bytes::from_static(b"a \"quoted\" line\n")),
+    fn record(headers: &[RecordHeader]) -> Record<'_> {
+        Record {
+            topic: "t",
+            partition: 3,
+            offset: 7,
+            timestamp_ms: 1000,
+            key: Some(b"\xff\x00"),
             headers,
+            ..Record::with_value("a \"quoted\" line\n")
         }
     }
 
@@ -285,22 +300,23 @@ mod tests {
             vec![header(b"same", Some(b"1")), header(b"same", Some(b"2"))],
             vec![header(b"\xfe", Some(b"\xff")), header(b"a", None)],
         ] {
-            let record = record(headers);
-            let line = serde_json::to_vec(&Printed(&record)).unwrap();
+            let mut record = record(&headers);
+            record.uncommitted = Some("aborted");
+            let line = serde_json::to_vec(&Printed(record)).unwrap();
             let given = read(&line, 0).unwrap();
             assert_eq!(given.partition, Some(3));
             assert_eq!(given.timestamp, Some(1000));
-            assert_eq!(given.key, record.key);
-            assert_eq!(given.value, record.value);
+            assert_eq!(given.key.as_deref(), record.key);
+            assert_eq!(given.value.as_deref(), record.value);
             assert_eq!(given.headers, record.headers);
         }
     }
 
     #[test]
     fn a_line_looks_as_documented() {
-        let record = record(vec![header(b"h", Some(b"v"))]);
+        let headers = [header(b"h", Some(b"v"))];
         assert_eq!(
-            serde_json::to_string(&Printed(&record)).unwrap(),
+            serde_json::to_string(&Printed(record(&headers))).unwrap(),
             r#"{"topic":"t","partition":3,"offset":7,"timestamp":1000,"key_base64":"/wA=","value":"a \"quoted\" line\n","headers":{"h":"v"}}"#
         );
     }

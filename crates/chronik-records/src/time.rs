@@ -9,7 +9,7 @@ use std::time::Duration;
 use chrono::{DateTime, Datelike, TimeDelta};
 
 /// Reads a duration.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     millis(text).map(Duration::from_millis).ok_or_else(|| {
         format!("{text:?} is not a valid duration: use an integer followed by ms, s, m, h or d, such as 5s")
     })
@@ -30,7 +30,7 @@ fn millis(text: &str) -> Option<u64> {
 }
 
 /// Reads a time, in milliseconds since 1970; `now` is the present one.
-pub(crate) fn parse_time(text: &str, now: i64) -> Result<i64, String> {
+pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     if text == "now" {
         return Ok(now);
     }

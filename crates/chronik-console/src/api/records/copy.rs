@@ -1,0 +1,177 @@
+//! Sends one page of a scan's matches to a topic, with the same bytes and in each partition's order.
+//!
+//! Keeps: every range has an end, so a copy to the source topic never reads its own records. Each match
+//! in the scanned offsets is counted as sent or skipped, or is listed as failed.
+
+use std::time::Duration;
+
+use chronik_client::{
+    ClientError, FetchedRecord, IfMissing, Producer, ProducerOptions, ProducerRecord,
+};
+use chronik_types::{ErrorCode, Instant, PartitionId};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::Scan;
+use super::scanner::Scanner;
+use crate::api::{Call, Outcome};
+use crate::error::ApiError;
+
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The response must leave before the API's own timeout, or the caller cannot know what was sent.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    scan: Scan,
+    target: String,
+    #[serde(default)]
+    keep_partitions: bool,
+    #[serde(default)]
+    keep_timestamps: bool,
+    /// Whether the records of aborted and open transactions are sent too, which commits them.
+    #[serde(default)]
+    uncommitted: bool,
+}
+
+/// A record that was not acknowledged.
+struct Failed<'a> {
+    record: &'a FetchedRecord,
+    error: ApiError,
+    maybe_written: bool,
+    /// Whether the target refuses this record, or another one in its batch.
+    is_rejected: bool,
+}
+
+pub(in crate::api) async fn copy(call: &Call) -> Outcome {
+    let mut request: Request = call.body()?;
+    let deadline = call.clock.now() + RESPONSE_TIMEOUT;
+    let partition_count = check(call, &request).await?;
+    let mut scan = std::mem::take(&mut request.scan);
+    let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
+    let found = scanner.run().await?;
+    let wanted = found.iter().filter(|found| {
+        request.uncommitted || found.transaction.is_none_or(|state| state.is_committed())
+    });
+    let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
+    let mut failed = send(call, &request, partition_count, &records, deadline).await?;
+    // Nothing was written, and the records are not the cause: the caller can repeat the request.
+    if failed.len() == records.len()
+        && failed
+            .iter()
+            .all(|one| !one.maybe_written && !one.is_rejected)
+        && let Some(last) = failed.pop()
+    {
+        return Err(last.error);
+    }
+    let mut response = scanner.coverage();
+    response["sent"] = (records.len() - failed.len()).into();
+    response["skipped"] = (found.len() - records.len()).into();
+    let failed = failed.iter().map(|one| {
+        json!({
+            "partition": one.record.partition.get(),
+            "offset": one.record.offset.get(),
+            "error": one.error.message,
+            "maybe_written": one.maybe_written,
+        })
+    });
+    response["failed"] = failed.collect::<Value>();
+    Ok(response)
+}
+
+/// Returns the number of the target's partitions.
+async fn check(call: &Call, request: &Request) -> Result<i32, ApiError> {
+    let ranges = request.scan.ranges.as_deref();
+    let Some(ranges) = ranges.filter(|ranges| ranges.iter().all(|range| range.end.is_some()))
+    else {
+        return Err(ApiError::invalid(
+            "`scan.ranges` must be given, each with an `end`",
+        ));
+    };
+    let target = &request.target;
+    let topic = call.cluster.client.topic(target, IfMissing::Fail).await?;
+    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    match ranges
+        .iter()
+        .find(|range| request.keep_partitions && range.partition >= count)
+    {
+        Some(range) => Err(ApiError::invalid(format!(
+            "topic {target} has no partition {}, so the partitions cannot be kept",
+            range.partition
+        ))),
+        None => Ok(count),
+    }
+}
+
+/// Returns the records that were not acknowledged. After an error, none has been sent.
+async fn send<'a>(
+    call: &Call,
+    request: &Request,
+    partition_count: i32,
+    records: &[&'a FetchedRecord],
+    deadline: Instant,
+) -> Result<Vec<Failed<'a>>, ApiError> {
+    if records.is_empty() {
+        return Ok(Vec::new());
+    }
+    let options = ProducerOptions {
+        delivery_timeout: DELIVERY_TIMEOUT,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(call.cluster.client.clone(), options).await?;
+    let now = call.clock.wall();
+    let mut deliveries = Vec::new();
+    for record in records {
+        // Records without a key that shared a partition still do, so that they keep their order.
+        let partition = record.partition.get().checked_rem(partition_count);
+        let partition = partition.filter(|_| request.keep_partitions || record.key.is_none());
+        let new = ProducerRecord {
+            timestamp: if request.keep_timestamps {
+                record.timestamp
+            } else {
+                now
+            },
+            key: record.key.clone(),
+            value: record.value.clone(),
+            headers: record.headers.clone(),
+        };
+        deliveries.push(
+            producer
+                .send(&request.target, partition.map(PartitionId::new), new)
+                .await,
+        );
+    }
+    let mut failed = Vec::new();
+    for (record, delivery) in records.iter().zip(deliveries) {
+        let (cause, maybe_written) = match delivery {
+            Ok(delivery) => match timeout(deadline.since(call.clock.now()), delivery).await {
+                Ok(Ok(_)) => continue,
+                Ok(Err(error)) => (Some(error.cause), error.maybe_written),
+                Err(_) => (None, true),
+            },
+            Err(cause) => (Some(cause), false),
+        };
+        let late = || ApiError::unavailable("the target did not acknowledge the record in time");
+        failed.push(Failed {
+            record,
+            is_rejected: cause.as_ref().is_some_and(rejects_record),
+            error: cause.map_or_else(late, ApiError::from),
+            maybe_written,
+        });
+    }
+    Ok(failed)
+}
+
+fn rejects_record(error: &ClientError) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::InvalidRecord
+                | ErrorCode::InvalidTimestamp
+        )
+    )
+}

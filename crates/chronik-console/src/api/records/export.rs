@@ -1,0 +1,64 @@
+//! One page of an export, in the formats of `chronik consume`.
+
+use chronik_records::json_line::Printed;
+use chronik_records::{Record, csv};
+use serde::Deserialize;
+
+use super::scanner::Scanner;
+use super::transactions::Transaction;
+use super::{Scan, content};
+use crate::api::{Call, Outcome};
+use crate::error::ApiError;
+
+/// Chosen fields repeat parts of a record, so its line of CSV can be much larger than it.
+const TEXT_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Export {
+    scan: Scan,
+    format: Format,
+}
+
+#[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum Format {
+    Json,
+    Csv,
+}
+
+pub(in crate::api) async fn export(call: &Call) -> Outcome {
+    let Export { mut scan, format } = call.body()?;
+    let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
+    let records = scanner.run().await?;
+    let mut text = String::new();
+    for found in &records {
+        let Some(record) = found.record() else {
+            continue;
+        };
+        let uncommitted = found.transaction.filter(|state| !state.is_committed());
+        let record = Record {
+            uncommitted: uncommitted.map(Transaction::name),
+            ..content::view(record, scanner.encodings)
+        };
+        text += &match format {
+            Format::Json => {
+                serde_json::to_string(&Printed(record)).expect("a record has only string keys")
+                    + "\n"
+            }
+            Format::Csv => csv::row(&record, &scanner.columns),
+        };
+        if text.len() > TEXT_BYTES_MAX {
+            let text = "these records are too large for an export; choose fewer columns, or use `chronik consume`";
+            return Err(ApiError::invalid(text));
+        }
+        tokio::task::consume_budget().await;
+    }
+    let mut response = scanner.coverage();
+    response["count"] = records.len().into();
+    response["header"] = (format == Format::Csv)
+        .then(|| csv::header(&scanner.columns))
+        .into();
+    response["text"] = text.into();
+    Ok(response)
+}

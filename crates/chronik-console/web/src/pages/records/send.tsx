@@ -1,0 +1,254 @@
+// Sending records to a topic: the choice, its confirmation, and the progress. The bytes stay on the nodes.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { asError, call } from "../../api";
+import { count, counted, sum } from "../../format";
+import type { Response } from "../../openapi";
+import { topicHref } from "../../route";
+import { useSession } from "../../session";
+import { Message, Notice } from "../../ui/basics";
+import { Field } from "../../ui/dialog";
+import type { Topic } from "../topic";
+import {
+  describe,
+  type Job,
+  JobDialog,
+  Progress,
+  rangesOf,
+  type Scope,
+  ScopeChoice,
+  type Source,
+  type Step,
+  useJob,
+} from "./job";
+import { type KafkaRecord, rangeOf } from "./scan";
+
+const ROUTE = "POST /topics/{topic}/copy";
+const FAILURES_SHOWN = 100;
+const SUGGESTIONS_MAX = 50;
+
+interface Totals {
+  sent: number;
+  skipped: number;
+  deleted: number;
+  failedCount: number;
+  failed: Response<typeof ROUTE>["failed"];
+}
+
+export function SendButton({
+  label,
+  isEmpty,
+  onClick,
+}: {
+  label: string;
+  isEmpty?: boolean;
+  onClick: () => void;
+}): JSX.Element {
+  const reason = useSession().read_only_reason;
+  return (
+    <button
+      type="button"
+      disabled={!!reason || isEmpty}
+      title={reason ? `The console is read-only: ${reason}` : undefined}
+      onClick={onClick}
+    >
+      {label}
+    </button>
+  );
+}
+
+/** Sends `record`, or without one the matches of the list. */
+export function Send({ record, ...source }: Source & { record?: KafkaRecord }): JSX.Element {
+  const { topic, request, scan, onClose } = source;
+  const [scope, setScope] = useState<Scope>("listed");
+  const [name, setName] = useState("");
+  const [target, setTarget] = useState<Topic>();
+  const [refusal, setRefusal] = useState<string>();
+  const [keeps, setKeeps] = useState({ keep_partitions: false, keep_timestamps: false });
+  const [totals, setTotals] = useState<Totals>({ sent: 0, skipped: 0, deleted: 0, failedCount: 0, failed: [] });
+  const job = useJob();
+  const ranges = record ? rangeOf(record) : rangesOf(scan, scope);
+  const title = record ? "Send this record to a topic" : "Send records to a topic";
+  const common = { title, job, onClose };
+
+  if (!target) {
+    const check = async (): Promise<void> => {
+      try {
+        const found = await call("GET /topics/{topic}", { topic: name.trim() });
+        if (!found.operations.includes("WRITE"))
+          throw new Error(`this needs the WRITE permission on topic ${found.name}`);
+        if (found.internal) throw new Error("an internal topic takes no records from clients");
+        setKeeps({ ...keeps, keep_partitions: found.name === topic });
+        setTarget(found);
+      } catch (thrown) {
+        setRefusal(asError(thrown).message);
+      }
+    };
+    return (
+      <JobDialog {...common} verb="Review" onSubmit={check}>
+        <TargetField name={name} onChange={setName} />
+        {!record && <ScopeChoice source={source} scope={scope} onChange={setScope} />}
+        {refusal && (
+          <Notice tone="bad">
+            <Message text={refusal} />
+          </Notice>
+        )}
+      </JobDialog>
+    );
+  }
+
+  const step: Step = async (ranges) => {
+    const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges };
+    const page = await call(ROUTE, { topic, body: { scan, target: target.name, ...keeps, uncommitted: !!record } });
+    setTotals((last) => ({
+      sent: last.sent + page.sent,
+      skipped: last.skipped + page.skipped,
+      deleted: last.deleted + sum(page.partitions, (of) => of.deleted),
+      failedCount: last.failedCount + page.failed.length,
+      failed: [...last.failed, ...page.failed].slice(0, FAILURES_SHOWN),
+    }));
+    if (page.failed.length > 0) job.stop();
+    return page.partitions;
+  };
+
+  if (job.state !== "idle") {
+    return (
+      <JobDialog {...common} verb={job.state === "stopped" ? "Continue" : undefined} onSubmit={() => job.run(step)}>
+        <Outcome topic={topic} target={target.name} job={job} totals={totals} onLeave={onClose} />
+      </JobDialog>
+    );
+  }
+
+  const keep = (id: keyof typeof keeps, label: string, disabled = false): JSX.Element => (
+    <label class="check">
+      <input
+        type="checkbox"
+        checked={keeps[id]}
+        disabled={disabled}
+        onChange={() => setKeeps({ ...keeps, [id]: !keeps[id] })}
+      />
+      {label}
+    </label>
+  );
+  const what = record ? `offset ${count(record.offset)} of partition ${record.partition}` : describe(source, scope);
+  const conditions = record ? [] : [request.filter, request.search].filter(Boolean);
+  return (
+    <JobDialog {...common} verb="Send" onSubmit={() => job.run(step, ranges)}>
+      <div class="summary">
+        Send {what} from <strong>{topic}</strong> to <strong>{target.name}</strong>?
+        {conditions.length > 0 && <pre>{conditions.join("\n")}</pre>}
+      </div>
+      <p>
+        Keys, values and headers keep their bytes, and the originals stay. Consumers of the target receive the records,
+        which cannot be undone.{!record && " Records of aborted and open transactions are skipped."}
+      </p>
+      {record?.transaction && record.transaction !== "committed" && (
+        <Notice tone="warn">This record is not committed, but its copy will be.</Notice>
+      )}
+      <fieldset>
+        {keep(
+          "keep_partitions",
+          "Keep the partition numbers; otherwise the key chooses",
+          ranges.some((range) => range.partition >= target.partitions.length),
+        )}
+        {keep("keep_timestamps", "Keep the timestamps; retention may then delete old records at once")}
+      </fieldset>
+    </JobDialog>
+  );
+}
+
+function TargetField({ name, onChange }: { name: string; onChange: (name: string) => void }): JSX.Element {
+  const [names, setNames] = useState<string[]>([]);
+  useEffect(() => {
+    // The names are only suggestions.
+    call("GET /topics").then(
+      ({ items }) => setNames(items.filter((of) => !of.internal).map((of) => of.name)),
+      () => undefined,
+    );
+  }, []);
+  return (
+    <Field label="Target topic">
+      <input
+        name="target"
+        list="targets"
+        required
+        pattern=".*\S.*"
+        value={name}
+        onInput={(event) => onChange(event.currentTarget.value)}
+      />
+      <datalist id="targets">
+        {names
+          .filter((other) => other.includes(name))
+          .slice(0, SUGGESTIONS_MAX)
+          .map((other) => (
+            <option key={other} value={other} />
+          ))}
+      </datalist>
+    </Field>
+  );
+}
+
+function Outcome({
+  topic,
+  target,
+  job,
+  totals,
+  onLeave,
+}: {
+  topic: string;
+  target: string;
+  job: Job;
+  totals: Totals;
+  onLeave: () => void;
+}): JSX.Element {
+  const { sent, skipped, deleted, failed, failedCount } = totals;
+  const isGood = job.state === "done" && failedCount === 0 && deleted === 0;
+  const isUnknown = job.error && (job.error.code === "UNREACHABLE" || job.error.status >= 500);
+  return (
+    <>
+      <Progress job={job} />
+      <Notice tone={isGood ? "good" : "plain"}>
+        {job.state === "stopped" && "Stopped. "}Sent {counted(sent, "record")} to{" "}
+        {job.state === "done" ? (
+          <a href={topicHref(target)} onClick={onLeave}>
+            {target}
+          </a>
+        ) : (
+          target
+        )}
+        .{skipped > 0 && ` Skipped ${counted(skipped, "uncommitted record")}.`}
+      </Notice>
+      {deleted > 0 && (
+        <Notice tone="warn">{count(deleted)} of the offsets were deleted before they could be read.</Notice>
+      )}
+      {failedCount > 0 && (
+        <Notice tone="bad">
+          {counted(failedCount, "record")} failed
+          {failedCount > failed.length && `; the first ${failed.length} are listed`}.
+          <ul>
+            {failed.map(({ partition, offset, error, maybe_written }) => (
+              <li key={`${partition}:${offset}`}>
+                <a
+                  href={topicHref(topic, "records", { from: "offset", partition, offset })}
+                  target="_blank"
+                  rel="noopener"
+                >
+                  Partition {partition}, offset {count(offset)}
+                </a>
+                : <Message text={error} />
+                {maybe_written && " It may have been written."}
+              </li>
+            ))}
+          </ul>
+        </Notice>
+      )}
+      {job.error && (
+        <Notice tone="bad">
+          <Message text={job.error.message} />
+          {isUnknown && " Continue repeats the last step, whose records may then arrive twice."}
+        </Notice>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,124 @@
+//! Filters on the fields of records, such as `status = "PAID" and total > 100`.
+//!
+//! A condition holds if one of its field's values passes its test, so it never holds for a missing
+//! field. The parser limits the conditions, and one walk finds all their fields, so the cost is linear
+//! in the record's size.
+
+mod parser;
+
+use std::cmp::Ordering;
+
+use crate::decimal::Decimal;
+use crate::field::{self, Field};
+use crate::{Record, Search, SyntaxError};
+
+/// See the module's documentation. The default matches every record.
+#[derive(Clone, Debug, Default)]
+pub struct Filter {
+    /// A condition is the field and the test at one index.
+    fields: Vec<Field>,
+    tests: Vec<Test>,
+    expression: Option<Expression>,
+    /// A bit for each field that a record has had.
+    seen: u64,
+}
+
+#[derive(Clone, Debug)]
+enum Expression {
+    Condition(usize),
+    Not(Box<Self>),
+    All(Vec<Self>),
+    Any(Vec<Self>),
+}
+
+#[derive(Clone, Debug)]
+enum Test {
+    Exists,
+    OneOf(Vec<Literal>),
+    Differs(Literal),
+    /// Holds if the value's order against the text passes.
+    Ordered(fn(Ordering) -> bool, Literal),
+    Contains(Box<Search>),
+}
+
+#[derive(Clone, Debug)]
+enum Literal {
+    Null,
+    Number(String),
+    /// Also `true` and `false`.
+    Text(String),
+}
+
+impl Filter {
+    /// Reads a filter; the empty one matches every record. `now` is what relative times count from.
+    pub fn parse(text: &str, now: i64) -> Result<Self, SyntaxError> {
+        parser::parse(text, now)
+    }
+
+    /// Whether a record passes.
+    pub fn matches(&mut self, record: &Record<'_>) -> bool {
+        let Some(expression) = &self.expression else {
+            return true;
+        };
+        let mut holding = 0_u64;
+        field::visit(&self.fields, record, &mut |index, value| {
+            let bit = 1 << index;
+            self.seen |= bit;
+            if holding & bit == 0 && self.tests[index].passes(value) {
+                holding |= bit;
+            }
+        });
+        expression.holds(holding)
+    }
+
+    /// The fields that no record has had so far, which may be misspelt.
+    pub fn missing_fields(&self) -> Vec<&str> {
+        let fields = self.fields.iter().enumerate();
+        let missing = fields.filter(|(index, _)| self.seen & (1 << index) == 0);
+        let mut names: Vec<_> = missing.map(|(_, field)| field.name.as_str()).collect();
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+}
+
+impl Expression {
+    fn holds(&self, conditions: u64) -> bool {
+        match self {
+            Self::Condition(index) => conditions & (1 << index) != 0,
+            Self::Not(inner) => !inner.holds(conditions),
+            Self::All(parts) => parts.iter().all(|part| part.holds(conditions)),
+            Self::Any(parts) => parts.iter().any(|part| part.holds(conditions)),
+        }
+    }
+}
+
+impl Test {
+    fn passes(&mut self, value: Option<&str>) -> bool {
+        let number = value.and_then(Decimal::parse);
+        let by_number = |literal: &str| Some(number.as_ref()?.compare(&Decimal::parse(literal)?));
+        let equals = |literal: &Literal| match literal {
+            Literal::Null => value.is_none(),
+            Literal::Number(literal) => by_number(literal) == Some(Ordering::Equal),
+            Literal::Text(literal) => value == Some(literal),
+        };
+        match self {
+            Self::Exists => true,
+            Self::OneOf(literals) => literals.iter().any(equals),
+            Self::Differs(literal) => !equals(literal),
+            Self::Ordered(passes, literal) => {
+                let order = match literal {
+                    Literal::Null => None,
+                    Literal::Number(literal) => by_number(literal),
+                    Literal::Text(literal) => by_number(literal)
+                        .or_else(|| value.map(|value| value.cmp(literal.as_str()))),
+                };
+                order.is_some_and(*passes)
+            }
+            Self::Contains(search) => value.is_some_and(|value| search.finds(value)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,314 @@
+//! The search for a piece of text, in any form in which the console shows a record.
+//!
+//! The text and the record are compared as they are, and in a normal form: lower case, with JSON's
+//! escapes decoded, without white space next to JSON's punctuation, and with one space for other white
+//! space. Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes.
+//! Absent: Unicode normalisation, and regular expressions.
+
+use memchr::memmem::Finder;
+use serde::Deserialize;
+
+use crate::{Decoded, Encoding, Record};
+
+/// The parts of a record that are searched.
+#[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(rename_all = "lowercase")]
+pub enum SearchIn {
+    /// Key, value and headers.
+    #[default]
+    All,
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+    /// The headers, each as `name=value`, `name: value` and `name value`.
+    Headers,
+}
+
+/// See the module's documentation.
+#[derive(Clone, Debug)]
+pub struct Search {
+    within: SearchIn,
+    /// With ASCII letters in lower case.
+    literal: Finder<'static>,
+    /// A part of every normal form. Text that has neither it nor an escape cannot match.
+    anchor: Finder<'static>,
+    /// A backslash may be an escape or itself, so there can be two.
+    normal_forms: Vec<Finder<'static>>,
+    hex: Option<Finder<'static>>,
+    /// Whether `hex` was written with spaces, so that it is unlikely to be a number or a word.
+    is_hex_spaced: bool,
+    /// What may stand between a header's name and its value.
+    separators: Vec<&'static str>,
+    lowercase: Vec<u8>,
+    normal: String,
+}
+
+impl Search {
+    /// The empty text matches every record.
+    pub fn new(text: &str, within: SearchIn) -> Self {
+        let finder = |bytes: &[u8]| Finder::new(bytes).into_owned();
+        let lowercase = text.to_ascii_lowercase();
+        let words = lowercase.split(|c: char| !c.is_ascii_alphanumeric());
+        let anchor = words
+            .max_by_key(|word| word.len())
+            .filter(|_| !text.contains('\\'));
+        // Lines that are copied from indented JSON begin and end with white space.
+        let trimmed = if text.contains(is_punctuation) {
+            text.trim()
+        } else {
+            text
+        };
+        let mut forms = [true, false]
+            .map(|has_escapes| {
+                let mut form = String::new();
+                normalize(trimmed, has_escapes, &mut form);
+                form
+            })
+            .to_vec();
+        forms.dedup();
+        let separators = ["=", ": ", " "].into_iter();
+        let separators =
+            separators.filter(|between| *between == "=" || text.contains([':', ' ', '\t', '\n']));
+        Self {
+            within,
+            literal: finder(lowercase.as_bytes()),
+            anchor: finder(anchor.unwrap_or_default().as_bytes()),
+            normal_forms: forms.iter().map(|form| finder(form.as_bytes())).collect(),
+            hex: hex_bytes(text).map(|bytes| finder(&bytes)),
+            is_hex_spaced: text.split_whitespace().nth(1).is_some(),
+            separators: separators.collect(),
+            lowercase: Vec::new(),
+            normal: String::new(),
+        }
+    }
+
+    /// Whether one of the searched parts has the text.
+    pub fn matches(&mut self, record: &Record<'_>) -> bool {
+        let within = self.within;
+        let is_searched = |part| within == SearchIn::All || within == part;
+        self.literal.needle().is_empty()
+            || (is_searched(SearchIn::Key) && self.finds_in_part(record.key, record.decoded_key()))
+            || (is_searched(SearchIn::Value)
+                && self.finds_in_part(record.value, record.decoded_value()))
+            || (is_searched(SearchIn::Headers)
+                && (record.headers.iter())
+                    .any(|header| self.finds_in_header(&header.key, header.value.as_deref())))
+    }
+
+    fn finds_in_part(&mut self, bytes: Option<&[u8]>, decoded: Option<Decoded<'_>>) -> bool {
+        let Some((bytes, decoded)) = bytes.zip(decoded) else {
+            return false;
+        };
+        let is_hex = matches!(decoded, Decoded::Hex(_));
+        let hex = self.hex.as_ref().filter(|_| is_hex || self.is_hex_spaced);
+        hex.is_some_and(|hex| hex.find(bytes).is_some())
+            || match decoded {
+                Decoded::Text(text) => self.finds(&text),
+                Decoded::Hex(_) => self.finds_literally(bytes),
+                // Printable bytes of a number would be matches that the user cannot see.
+                Decoded::Integer(_) | Decoded::Uuid(_) => self.finds(&decoded.text()),
+            }
+    }
+
+    fn finds_in_header(&mut self, name: &[u8], value: Option<&[u8]>) -> bool {
+        let decoded = value.map(|bytes| Encoding::Auto.decode(bytes));
+        let text = decoded.as_ref().map(Decoded::text).unwrap_or_default();
+        let name = String::from_utf8_lossy(name);
+        (0..self.separators.len())
+            .any(|index| self.finds(&[&*name, self.separators[index], &*text].concat()))
+            || self.finds_in_part(value, decoded.clone())
+    }
+
+    fn finds_literally(&mut self, bytes: &[u8]) -> bool {
+        self.lowercase.clear();
+        self.lowercase.extend_from_slice(bytes);
+        self.lowercase.make_ascii_lowercase();
+        self.literal.find(&self.lowercase).is_some()
+    }
+
+    pub(crate) fn finds(&mut self, text: &str) -> bool {
+        if self.finds_literally(text.as_bytes()) {
+            return true;
+        }
+        if self.anchor.find(&self.lowercase).is_none()
+            && memchr::memchr(b'\\', text.as_bytes()).is_none()
+        {
+            return false;
+        }
+        normalize(text, true, &mut self.normal);
+        let mut forms = self.normal_forms.iter();
+        forms.any(|form| form.find(self.normal.as_bytes()).is_some())
+    }
+}
+
+const fn is_punctuation(c: char) -> bool {
+    matches!(c, '{' | '}' | '[' | ']' | ',' | ':' | '"')
+}
+
+fn normalize(text: &str, has_escapes: bool, normal: &mut String) {
+    normal.clear();
+    let (mut chars, mut is_after_space) = (text.chars(), false);
+    while let Some(mut c) = chars.next() {
+        if c == '\\'
+            && has_escapes
+            && let Some((decoded, rest)) = unescape(chars.as_str())
+        {
+            (c, chars) = (decoded, rest.chars());
+        }
+        if c.is_whitespace() {
+            is_after_space = true;
+            continue;
+        }
+        if is_after_space && !is_punctuation(c) && !normal.ends_with(is_punctuation) {
+            normal.push(' ');
+        }
+        is_after_space = false;
+        match c {
+            c if c.is_ascii() => normal.push(c.to_ascii_lowercase()),
+            // The two lower-case forms of sigma are one letter.
+            '\u{3c2}' => normal.push('\u{3c3}'),
+            c => normal.extend(c.to_lowercase()),
+        }
+    }
+    if is_after_space && !normal.ends_with(is_punctuation) {
+        normal.push(' ');
+    }
+}
+
+/// The character of the escape whose backslash is before `text`, and the text after the escape.
+fn unescape(text: &str) -> Option<(char, &str)> {
+    let (kind, rest) = text.split_at_checked(1)?;
+    let c = match kind {
+        "\"" => '"',
+        "\\" => '\\',
+        "/" => '/',
+        "n" | "r" | "t" | "f" => ' ',
+        "u" => {
+            let (first, rest) = code_unit(rest)?;
+            if let Some(c) = char::from_u32(first.into()) {
+                return Some((c, rest));
+            }
+            let (second, rest) = code_unit(rest.strip_prefix("\\u")?)?;
+            return Some((char::decode_utf16([first, second]).next()?.ok()?, rest));
+        }
+        _ => return None,
+    };
+    Some((c, rest))
+}
+
+fn code_unit(text: &str) -> Option<(u16, &str)> {
+    let (digits, rest) = text.split_at_checked(4)?;
+    Some((u16::from_str_radix(digits, 16).ok()?, rest))
+}
+
+/// The bytes of `ff 00` or `ff00`.
+fn hex_bytes(text: &str) -> Option<Vec<u8>> {
+    let words: Vec<_> = text.split_whitespace().collect();
+    let mut bytes = Vec::new();
+    for word in &words {
+        if !word.len().is_multiple_of(2) || (words.len() > 1 && word.len() > 2) {
+            return None;
+        }
+        for pair in word.as_bytes().chunks(2) {
+            let digit = |index: usize| char::from(pair[index]).to_digit(16);
+            bytes.push((digit(0)? * 16 + digit(1)?) as u8);
+        }
+    }
+    (!bytes.is_empty()).then_some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_protocol::RecordHeader;
+
+    use super::*;
+
+    fn finds(text: &str, record: &Record<'_>) -> bool {
+        Search::new(text, SearchIn::All).matches(record)
+    }
+
+    #[test]
+    fn json_is_found_with_any_indentation_escapes_and_case() {
+        let compact = r#"{"status":"PAID","name":"M\u00fcller","n":[1,2],"url":"a\/b","path":"C:\\new","face":"\ud83d\ude00","note":"two\nlines \"quoted\""}"#;
+        let indented = "{\n  \"status\" : \"PAID\",\n  \"name\" : \"Müller\",\n  \"n\" : [ 1, 2 ],\n  \"url\": \"a/b\", \"path\": \"C:\\\\new\", \"face\": \"\u{1f600}\", \"note\": \"two\\nlines \\\"quoted\\\"\"\n}";
+        for record in [compact, indented].map(Record::with_value) {
+            for text in [
+                r#""status": "PAID""#,
+                r#""status":"paid""#,
+                "  \"status\": \"PAID\",\n  \"name\": \"Müller\",\n",
+                "\"n\": [    1,    2  ",
+                "Müller",
+                "MÜLLER",
+                r"M\u00FCller",
+                "a/b",
+                r"C:\new",
+                r"C:\\new",
+                "\u{1f600}",
+                r#"two lines "quoted""#,
+            ] {
+                assert!(finds(text, &record), "{text}");
+            }
+            for text in [
+                "Muller",
+                "PA ID",
+                "twolines",
+                r#""status": "OPEN""#,
+                "\\u",
+                "\\ud83d\\u",
+            ] {
+                assert_eq!(
+                    finds(text, &record),
+                    record.value == Some(compact.as_bytes()) && text.starts_with('\\'),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn decoded_keys_and_hex_are_found_as_they_are_shown() {
+        let key = 0x4142_i64.to_be_bytes();
+        let record = Record {
+            key: Some(&key),
+            value: Some(b"\xff\0\x01Avro"),
+            ..Record::default()
+        };
+        for text in ["16706", "00 41 42", "ff 00", "FF0001", "avro"] {
+            assert!(finds(text, &record), "{text}");
+        }
+        for text in ["AB", "4142", "00 ff"] {
+            assert!(!finds(text, &record), "{text}");
+        }
+        assert!(!finds("42", &Record::with_value("B")));
+        assert!(finds("7b 22", &Record::with_value(r#"{"a":1}"#)));
+    }
+
+    #[test]
+    fn a_search_covers_the_chosen_parts() {
+        let header = |key: &'static str, value: &'static [u8]| RecordHeader {
+            key: key.into(),
+            value: Some(value.into()),
+        };
+        let headers = [header("Trace", b"abc"), header("attempt", &[0, 0, 0, 3])];
+        let record = Record {
+            key: Some(b"\xffKeys"),
+            headers: &headers,
+            ..Record::with_value("Value")
+        };
+        let parts = [
+            SearchIn::All,
+            SearchIn::Key,
+            SearchIn::Value,
+            SearchIn::Headers,
+        ];
+        let found = |text| parts.map(|within| Search::new(text, within).matches(&record));
+        assert_eq!(found("kEY"), [true, true, false, false]);
+        assert_eq!(found("value"), [true, false, true, false]);
+        for text in ["trace=AB", "trace: abc", "trace\nabc", "attempt=3"] {
+            assert_eq!(found(text), [true, false, false, true], "{text}");
+        }
+        assert_eq!(found("keysvalue"), [false; 4]);
+        assert_eq!(found(""), [true; 4]);
+    }
+}
