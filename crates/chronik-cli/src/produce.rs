@@ -108,6 +108,16 @@ pub(crate) fn command() -> Command {
                 .help("Read JSON objects in the format of `chronik consume --json`: one per line, indented, or in an array"),
         )
         .arg(
+            Arg::new("ignore")
+                .long("ignore")
+                .value_name("FIELDS")
+                .value_delimiter(',')
+                .action(ArgAction::Append)
+                .value_parser(["partition", "timestamp"])
+                .requires("json")
+                .help("Ignore these fields of the JSON input, so that the key chooses the partition, or the records get the current time"),
+        )
+        .arg(
             Arg::new("null-value")
                 .long("null-value")
                 .value_name("TEXT")
@@ -183,6 +193,8 @@ struct Common {
     key: Option<String>,
     partition: Option<i32>,
     headers: Vec<RecordHeader>,
+    ignores_partition: bool,
+    ignores_timestamp: bool,
 }
 
 impl Common {
@@ -192,10 +204,24 @@ impl Common {
             value: Some(value.clone().into()),
         };
         let headers = args.get_many::<(String, String)>("header");
+        let ignores = |field: &str| {
+            let mut ignored = args.get_many::<String>("ignore").into_iter().flatten();
+            ignored.any(|name| name == field)
+        };
         Self {
+            ignores_partition: ignores("partition"),
+            ignores_timestamp: ignores("timestamp"),
             key: args.get_one("key").cloned(),
             partition: args.get_one("partition").copied(),
             headers: headers.into_iter().flatten().map(header).collect(),
+        }
+    }
+
+    fn without_ignored(&self, given: Given) -> Given {
+        Given {
+            partition: given.partition.filter(|_| !self.ignores_partition),
+            timestamp: given.timestamp.filter(|_| !self.ignores_timestamp),
+            ..given
         }
     }
 
@@ -299,7 +325,7 @@ async fn send_all(
 ) -> Result<(), (Place, String)> {
     let (common, input, clock) = (Common::new(args), input(args), Clock::real());
     let mut pieces = reader::start(&input);
-    let (mut is_first, mut has_warned) = (true, false);
+    let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
     while let Some(batch) = pieces.recv().await {
         for (place, piece) in batch {
             // Input after a failure is not written, because the order would not be the input's.
@@ -309,13 +335,18 @@ async fn send_all(
             let now = clock.wall().as_millis();
             let given = match piece.and_then(|piece| input.record(&piece, now)) {
                 Ok(None) => continue,
-                Ok(Some(given)) => given,
+                Ok(Some(given)) => common.without_ignored(given),
                 Err(reason) => return Err((place, reason)),
             };
             if !has_warned && let Some(warning) = given.timestamp.and_then(epoch::unit_warning) {
                 has_warned = true;
                 super::output::note(&format!(
                     "chronik: warning: {place}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
+                ));
+            }
+            if given.is_uncommitted && !std::mem::replace(&mut has_uncommitted, true) {
+                super::output::note(&format!(
+                    "chronik: warning: {place}: this record's transaction was not committed, but consumers will receive its copy"
                 ));
             }
             let sending = send(producer, topic, &common, given, now);
@@ -458,6 +489,22 @@ mod tests {
         assert_eq!(partition, Some(PartitionId::new(2)));
         assert_eq!(record.key.as_deref(), Some(&b"own"[..]));
         assert_eq!(record.timestamp.as_millis(), 1);
+    }
+
+    #[test]
+    fn the_partition_and_the_timestamp_of_a_line_can_be_ignored() {
+        let left = |fields| {
+            let given = Given {
+                partition: Some(2),
+                timestamp: Some(1),
+                ..Given::default()
+            };
+            let common = Common::new(&parse(&["--json", "--ignore", fields]).unwrap());
+            let given = common.without_ignored(given);
+            (given.partition, given.timestamp)
+        };
+        assert_eq!(left("partition"), (None, Some(1)));
+        assert_eq!(left("timestamp,partition"), (None, None));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub struct Given {
     pub partition: Option<i32>,
     /// Whether the line has an offset, so that `partition` is that of the topic it was consumed from.
     pub is_consumed: bool,
+    /// Whether the line says that its transaction was not committed.
+    pub is_uncommitted: bool,
     /// Milliseconds since 1970.
     pub timestamp: Option<i64>,
     /// The key.
@@ -46,8 +48,8 @@ pub struct Given {
 struct Line {
     #[serde(default, rename = "topic")]
     _topic: Option<String>,
-    #[serde(default, rename = "transaction")]
-    _transaction: Option<String>,
+    #[serde(default)]
+    transaction: Option<String>,
     #[serde(default)]
     offset: Option<i64>,
     #[serde(default)]
@@ -105,6 +107,7 @@ pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
     Ok(Given {
         partition: line.partition,
         is_consumed: line.offset.is_some(),
+        is_uncommitted: line.transaction.is_some_and(|state| state != "committed"),
         timestamp,
         key: bytes("key", line.key, line.key_base64)?,
         value: bytes("value", line.value, line.value_base64)?,
@@ -305,6 +308,7 @@ mod tests {
             let line = serde_json::to_vec(&Printed(record)).unwrap();
             let given = read(&line, 0).unwrap();
             assert_eq!(given.partition, Some(3));
+            assert!(given.is_uncommitted);
             assert_eq!(given.timestamp, Some(1000));
             assert_eq!(given.key.as_deref(), record.key);
             assert_eq!(given.value.as_deref(), record.value);

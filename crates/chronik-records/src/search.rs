@@ -5,10 +5,14 @@
 //! space. Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes.
 //! Absent: Unicode normalisation, and regular expressions.
 
+use std::cmp::Reverse;
+
 use memchr::memmem::Finder;
 use serde::Deserialize;
 
 use crate::{Decoded, Encoding, Record};
+
+const ANCHORS_MAX: usize = 4;
 
 /// The parts of a record that are searched.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,8 +35,9 @@ pub struct Search {
     within: SearchIn,
     /// With ASCII letters in lower case.
     literal: Finder<'static>,
-    /// A part of every normal form. Text that has neither it nor an escape cannot match.
-    anchor: Finder<'static>,
+    /// The longest ASCII words. Text that lacks one can match only through a Unicode escape.
+    anchors: Vec<Finder<'static>>,
+    unicode_escape: Finder<'static>,
     /// A backslash may be an escape or itself, so there can be two.
     normal_forms: Vec<Finder<'static>>,
     hex: Option<Finder<'static>>,
@@ -50,9 +55,9 @@ impl Search {
         let finder = |bytes: &[u8]| Finder::new(bytes).into_owned();
         let lowercase = text.to_ascii_lowercase();
         let words = lowercase.split(|c: char| !c.is_ascii_alphanumeric());
-        let anchor = words
-            .max_by_key(|word| word.len())
-            .filter(|_| !text.contains('\\'));
+        let mut anchors: Vec<_> = words.filter(|_| !text.contains('\\')).collect();
+        anchors.sort_by_key(|word| Reverse(word.len()));
+        anchors.truncate(ANCHORS_MAX);
         // Lines that are copied from indented JSON begin and end with white space.
         let trimmed = if text.contains(is_punctuation) {
             text.trim()
@@ -73,7 +78,8 @@ impl Search {
         Self {
             within,
             literal: finder(lowercase.as_bytes()),
-            anchor: finder(anchor.unwrap_or_default().as_bytes()),
+            anchors: anchors.iter().map(|word| finder(word.as_bytes())).collect(),
+            unicode_escape: finder(b"\\u"),
             normal_forms: forms.iter().map(|form| finder(form.as_bytes())).collect(),
             hex: hex_bytes(text).map(|bytes| finder(&bytes)),
             is_hex_spaced: text.split_whitespace().nth(1).is_some(),
@@ -131,9 +137,8 @@ impl Search {
         if self.finds_literally(text.as_bytes()) {
             return true;
         }
-        if self.anchor.find(&self.lowercase).is_none()
-            && memchr::memchr(b'\\', text.as_bytes()).is_none()
-        {
+        let has = |finder: &Finder<'_>| finder.find(&self.lowercase).is_some();
+        if !self.anchors.iter().all(has) && !has(&self.unicode_escape) {
             return false;
         }
         normalize(text, true, &mut self.normal);

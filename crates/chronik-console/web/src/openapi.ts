@@ -324,6 +324,7 @@ const exportPage = object({
   text: about("A line for every match within the scanned offsets.", string),
   header: about("The first line of CSV.", maybeString),
   count: integer,
+  skipped: about("Matches that are not committed.", integer),
   ...coverage,
 });
 
@@ -512,7 +513,10 @@ export const routes = {
   "POST /topics/{topic}/scan": { summary: "Read or search records", body: scanRequest, response: scan },
   "POST /topics/{topic}/export": {
     summary: "One page of matches, whole and forward, as `chronik consume --json` or `--csv` prints them",
-    body: object({ scan: scanRequest, format: choice("json", "csv") }),
+    body: object(
+      { scan: scanRequest, format: choice("json", "csv") },
+      { uncommitted: about("Also export aborted, open and pending records.", boolean) },
+    ),
     response: exportPage,
   },
   "POST /topics/{topic}/copy": {

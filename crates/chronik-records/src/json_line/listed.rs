@@ -15,6 +15,7 @@ struct Listed {
     headers: Vec<Header>,
     #[serde(default)]
     truncated: bool,
+    transaction: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +53,7 @@ impl Listed {
         Ok(Given {
             partition: Some(self.partition),
             is_consumed: true,
+            is_uncommitted: self.transaction.is_some_and(|state| state != "committed"),
             timestamp: Some(self.timestamp_ms),
             key: self.key.map(Part::into_bytes).transpose()?,
             value: self.value.map(Part::into_bytes).transpose()?,

@@ -8,19 +8,22 @@ use std::time::Duration;
 use chronik_client::{
     ClientError, FetchedRecord, IfMissing, Producer, ProducerOptions, ProducerRecord,
 };
+use chronik_protocol::Codec;
 use chronik_types::{ErrorCode, Instant, PartitionId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::Scan;
 use super::scanner::Scanner;
+use super::{Scan, content};
 use crate::api::{Call, Outcome};
 use crate::error::ApiError;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The response must leave before the API's own timeout, or the caller cannot know what was sent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
+/// Kafka's default of `max.message.bytes`, for a user who may not read the target's configuration.
+const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,9 +55,7 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     let mut scan = std::mem::take(&mut request.scan);
     let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
     let found = scanner.run().await?;
-    let wanted = found.iter().filter(|found| {
-        request.uncommitted || found.transaction.is_none_or(|state| state.is_committed())
-    });
+    let wanted = (found.iter()).filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
     let mut failed = send(call, &request, partition_count, &records, deadline).await?;
     // Nothing was written, and the records are not the cause: the caller can repeat the request.
@@ -116,10 +117,7 @@ async fn send<'a>(
     if records.is_empty() {
         return Ok(Vec::new());
     }
-    let options = ProducerOptions {
-        delivery_timeout: DELIVERY_TIMEOUT,
-        ..ProducerOptions::default()
-    };
+    let options = producer_options(call, &request.target, records).await;
     let producer = Producer::new(call.cluster.client.clone(), options).await?;
     let now = call.clock.wall();
     let mut deliveries = Vec::new();
@@ -162,6 +160,28 @@ async fn send<'a>(
         });
     }
     Ok(failed)
+}
+
+/// Batches fit the target's limit, so that a record that is too large fails alone. The source may have
+/// held such a record only because it was compressed, so it is compressed again.
+async fn producer_options(
+    call: &Call,
+    target: &str,
+    records: &[&FetchedRecord],
+) -> ProducerOptions {
+    let configs = call.cluster.client.describe_topic_configs(target).await;
+    let mut configs = configs.into_iter().flatten();
+    let limit = configs.find(|entry| entry.name == "max.message.bytes");
+    let limit = limit.and_then(|entry| entry.value?.parse::<usize>().ok());
+    let limit = limit.unwrap_or(DEFAULT_BATCH_BYTES_MAX);
+    let has_large = records.iter().any(|one| content::size(one) > limit / 2);
+    let defaults = ProducerOptions::default();
+    ProducerOptions {
+        codec: if has_large { Codec::Lz4 } else { Codec::None },
+        batch_bytes: defaults.batch_bytes.min(limit / 2).max(1),
+        delivery_timeout: DELIVERY_TIMEOUT,
+        ..defaults
+    }
 }
 
 fn rejects_record(error: &ClientError) -> bool {

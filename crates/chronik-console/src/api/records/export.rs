@@ -18,6 +18,9 @@ const TEXT_BYTES_MAX: usize = 64 << 20;
 struct Export {
     scan: Scan,
     format: Format,
+    /// Whether the records of aborted and open transactions are exported too.
+    #[serde(default)]
+    uncommitted: bool,
 }
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
@@ -28,17 +31,23 @@ enum Format {
 }
 
 pub(in crate::api) async fn export(call: &Call) -> Outcome {
-    let Export { mut scan, format } = call.body()?;
+    let Export {
+        mut scan,
+        format,
+        uncommitted,
+    } = call.body()?;
     let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
-    let records = scanner.run().await?;
+    let mut records = scanner.run().await?;
+    let match_count = records.len();
+    records.retain(|found| uncommitted || found.is_committed());
     let mut text = String::new();
     for found in &records {
         let Some(record) = found.record() else {
             continue;
         };
-        let uncommitted = found.transaction.filter(|state| !state.is_committed());
+        let state = found.transaction.filter(|_| !found.is_committed());
         let record = Record {
-            uncommitted: uncommitted.map(Transaction::name),
+            uncommitted: state.map(Transaction::name),
             ..content::view(record, scanner.encodings)
         };
         text += &match format {
@@ -56,6 +65,7 @@ pub(in crate::api) async fn export(call: &Call) -> Outcome {
     }
     let mut response = scanner.coverage();
     response["count"] = records.len().into();
+    response["skipped"] = (match_count - records.len()).into();
     response["header"] = (format == Format::Csv)
         .then(|| csv::header(&scanner.columns))
         .into();

@@ -60,6 +60,11 @@ impl Found {
         }
     }
 
+    /// Whether a `read_committed` consumer is known to receive it, now or later.
+    pub(super) fn is_committed(&self) -> bool {
+        (self.transaction).is_none_or(|state| state == Transaction::Committed)
+    }
+
     pub(super) fn into_json(self) -> Value {
         let Kept::Json(mut json) = self.kept else {
             return Value::Null;

@@ -34,10 +34,6 @@ impl Transaction {
             Self::Pending(_) => "pending",
         }
     }
-
-    pub(super) fn is_committed(self) -> bool {
-        self == Self::Committed
-    }
 }
 
 /// The offsets of pending matches in ascending order, by partition and producer id.

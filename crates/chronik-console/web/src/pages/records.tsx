@@ -118,7 +118,7 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
           {hasMore && !scan.isRunning && (
             <div class="more">
               <button type="button" onClick={scan.resume}>
-                {scan.isStopped ? "Continue" : more}
+                {scan.isStopped || scan.error ? "Continue" : more}
               </button>
             </div>
           )}

@@ -145,17 +145,19 @@ fn a_copy_keeps_the_bytes_ends_in_its_own_topic_and_lists_what_failed() {
 
     browser.ok(
         "POST /topics",
-        json!({ "name": "small", "configs": { "max.message.bytes": "100" } }),
+        json!({ "name": "small", "configs": { "max.message.bytes": "500" } }),
     );
-    let (_, page) = copy("small", &all, 1);
+    // One record fits only with compression, and another not at all.
+    let noise: Vec<_> = (1..400_u64)
+        .map(|n| (n.pow(5) % 9973).to_string())
+        .collect();
+    let values = format!("a\n{}\n{}\nb\n", noise.concat(), "x".repeat(5000));
+    node.run("produce orders", &values);
+    let (_, page) = copy("small", &json!({ "partition": 0, "end": 12 }), 99);
     assert_eq!(
         (&page["sent"], column(&page["failed"], "offset")),
-        (&json!(0), json!([0])),
+        (&json!(11), json!([9])),
         "{page}"
-    );
-    assert_eq!(
-        copy("small", &json!({ "partition": 0, "start": 3, "end": 4 }), 1).1["sent"],
-        1
     );
 }
 
@@ -214,6 +216,13 @@ async fn aborted_and_open_records_are_marked_and_not_copied() {
         json!({ "scan": scan, "target": "other" }),
     );
     assert_eq!(page["skipped"], 4, "{page}");
+    for (uncommitted, count) in [(false, 3), (true, 7)] {
+        let request = json!({ "scan": {}, "format": "json", "uncommitted": uncommitted });
+        let page = browser.ok("POST /topics/orders/export", request);
+        let text = page["text"].as_str().unwrap();
+        assert_eq!(text.lines().count(), count, "{text}");
+        assert_eq!(text.contains(r#""transaction":"aborted""#), uncommitted);
+    }
     assert_eq!(
         node.run("consume other -o0", ""),
         "committed\ncommitted\nplain\n"

@@ -19,7 +19,10 @@ type Format = keyof typeof FORMATS;
 
 /** One record as a line of JSON. */
 export async function lineOf(topic: string, record: KafkaRecord): Promise<string> {
-  const page = await call(ROUTE, { topic, body: { scan: { ranges: rangeOf(record) }, format: "json" } });
+  const page = await call(ROUTE, {
+    topic,
+    body: { scan: { ranges: rangeOf(record) }, format: "json", uncommitted: true },
+  });
   if (page.count === 0) throw new Error(page.partitions[0]?.error ?? "the record has been deleted");
   return page.text;
 }
@@ -32,30 +35,36 @@ function save(name: string, file: Blob): void {
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }
 
-/** It fails rather than leave a record out. */
+/** It fails rather than leave out a record that cannot be read. */
 export function Export(source: Source): JSX.Element {
   const { topic, request, scan, onClose } = source;
   const [scope, setScope] = useState<Scope>("listed");
   const [format, setFormat] = useState<Format>("json");
+  const [uncommitted, setUncommitted] = useState(false);
   const job = useJob();
   const download = async (): Promise<void> => {
     const parts: Blob[] = [];
-    let [records, bytes] = [0, 0];
+    let [records, skipped, bytes] = [0, 0, 0];
     const step: Step = async (ranges) => {
-      const page = await call(ROUTE, { topic, body: { scan: { ...request, time_ms: undefined, ranges }, format } });
+      const page = await call(ROUTE, {
+        topic,
+        body: { scan: { ...request, time_ms: undefined, ranges }, format, uncommitted },
+      });
       if (page.partitions.some((of) => of.deleted > 0))
         throw new Error("some of the records have been deleted; refresh the list");
       // Without the byte order mark, Excel does not read the file as UTF-8.
       const part = new Blob([parts.length === 0 && page.header ? `\ufeff${page.header}` : "", page.text]);
       parts.push(part);
       records += page.count;
+      skipped += page.skipped;
       bytes += part.size;
       if (bytes > BYTES_MAX) throw new Error("the file would be larger than 256 MiB; use `chronik consume`");
       return page.partitions;
     };
     if (!(await job.run(step, rangesOf(scan, scope)))) return;
     save(`${topic}.${FORMATS[format].suffix}`, new Blob(parts, { type: FORMATS[format].type }));
-    dispatchEvent(new CustomEvent(DONE, { detail: `Exported ${counted(records, "record")}` }));
+    const rest = skipped > 0 ? `, and skipped ${counted(skipped, "uncommitted record")}` : "";
+    dispatchEvent(new CustomEvent(DONE, { detail: `Exported ${counted(records, "record")}${rest}` }));
     onClose();
   };
   const isBusy = job.state === "running" || job.state === "stopping";
@@ -75,8 +84,11 @@ export function Export(source: Source): JSX.Element {
               </label>
             ))}
           </fieldset>
-          {scan.records.some(({ transaction }) => transaction && transaction !== "committed") && (
-            <Notice tone="warn">This includes records that are not committed. “Committed only” leaves them out.</Notice>
+          {!request.read_committed && (
+            <label class="check">
+              <input type="checkbox" checked={uncommitted} onChange={() => setUncommitted(!uncommitted)} />
+              Include records of aborted and open transactions
+            </label>
           )}
         </>
       )}
