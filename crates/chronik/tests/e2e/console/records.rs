@@ -128,7 +128,7 @@ fn a_copy_keeps_the_bytes_ends_in_its_own_topic_and_lists_what_failed() {
 
     assert_eq!(copy("orders", &json!({ "partition": 0 }), 9).0, 400);
     assert_eq!(copy("missing", &all, 9).0, 404);
-    let mut rest = all.clone();
+    let mut rest = all;
     for is_last in [false, true] {
         let (_, page) = copy("orders", &rest, 2);
         assert_eq!(
