@@ -63,7 +63,14 @@ fn cell(text: &str) -> String {
     if text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA_STARTS) {
         cell.push('\'');
     }
+    // A spreadsheet that splits at semicolons or tabs does not see the quotes around this cell.
+    let mut is_after_separator = false;
     for c in text.chars() {
+        if is_after_separator && FORMULA_STARTS.contains(&c) {
+            cell.push('\'');
+        }
+        is_after_separator = matches!(c, ';' | '\t' | '\r' | '\n')
+            || (is_after_separator && (c == '"' || c.is_whitespace()));
         match c {
             '"' => cell += "\"\"",
             '\t' | '\r' | '\n' => cell.push(c),
@@ -94,6 +101,7 @@ mod tests {
         ] {
             assert_eq!(cell(text), format!("\"'{text}\""));
         }
+        assert_eq!(cell("x;=1; \"@a\n-b;c-d"), "\"x;'=1; \"\"'@a\n'-b;c-d\"");
         assert_eq!(cell("-12.5"), "-12.5");
         assert_eq!(cell("a\",=1\n\x1b"), "\"a\"\",=1\n\\u001b\"");
     }

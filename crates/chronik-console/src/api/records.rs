@@ -38,6 +38,8 @@ struct Scan {
     search: String,
     search_in: SearchIn,
     filter: String,
+    /// What the filter's relative times count from, so that all pages of a scan agree.
+    now_ms: Option<i64>,
     columns: String,
     key_format: Encoding,
     value_format: Encoding,
@@ -63,7 +65,7 @@ pub(super) async fn scan(call: &Call) -> Outcome {
         return Err(ApiError::invalid("`full` needs the direction `forward`"));
     }
     let mut scanner = Scanner::for_list(call, &request).await?;
-    let records = scanner.run().await?.into_iter().map(Found::into_json);
+    let records = scanner.run(false).await?.into_iter().map(Found::into_json);
     let mut response = scanner.coverage();
     response["records"] = records.collect::<Value>();
     response["columns"] = scanner.columns.names().into();

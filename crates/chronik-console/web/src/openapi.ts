@@ -287,6 +287,7 @@ const scanRequest = object(
     ),
     search_in: choice("all", "key", "value", "headers"),
     filter: about('Conditions on fields, such as status = "PAID" and total > 100.', string),
+    now_ms: about("What the filter's relative times count from; pass on the first response's.", integer),
     columns: about("Fields with commas between them.", string),
     key_format: encoding,
     value_format: encoding,
@@ -311,6 +312,7 @@ const coverage = {
   partition_count: integer,
   read_records: integer,
   read_bytes: integer,
+  now_ms: integer,
   missing_fields: about("The filter's fields that none of the records read had.", array(string)),
 };
 
@@ -334,13 +336,25 @@ const copyRequest = object(
     keep_partitions: about("By default the key chooses the partition.", boolean),
     keep_timestamps: about("By default the records get the current time.", boolean),
     uncommitted: about("Also send aborted, open and pending records.", boolean),
+    retry: about(
+      "For failed records: below each `end`, only the listed offsets are sent.",
+      array(object({ partition: integer, end: integer, offsets: array(integer) })),
+    ),
   },
 );
 
 const copyPage = object({
   sent: integer,
   skipped: about("Matches that are not committed.", integer),
-  failed: array(object({ partition: integer, offset: integer, error: string, maybe_written: boolean })),
+  failed: array(
+    object({
+      partition: integer,
+      offset: integer,
+      error: string,
+      maybe_written: boolean,
+      rejected: about("Whether the target refuses the record itself, so that a retry would fail too.", boolean),
+    }),
+  ),
   ...coverage,
 });
 

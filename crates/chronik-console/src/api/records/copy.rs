@@ -3,6 +3,7 @@
 //! Keeps: every range has an end, so a copy to the source topic never reads its own records. Each match
 //! in the scanned offsets is counted as sent or skipped, or is listed as failed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{
@@ -37,6 +38,17 @@ struct Request {
     /// Whether the records of aborted and open transactions are sent too, which commits them.
     #[serde(default)]
     uncommitted: bool,
+    #[serde(default)]
+    retry: Vec<Retry>,
+}
+
+/// Offsets that an earlier request has passed: below `end`, only the listed ones are sent again.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Retry {
+    partition: i32,
+    end: i64,
+    offsets: BTreeSet<i64>,
 }
 
 /// A record that was not acknowledged.
@@ -54,7 +66,13 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     let partition_count = check(call, &request).await?;
     let mut scan = std::mem::take(&mut request.scan);
     let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
-    let found = scanner.run().await?;
+    let mut found = scanner.run(!request.uncommitted).await?;
+    let mut retries = BTreeMap::new();
+    retries.extend(request.retry.iter().map(|retry| (retry.partition, retry)));
+    found.retain(|found| {
+        let retry = (found.record()).and_then(|record| retries.get(&record.partition.get()));
+        retry.is_none_or(|retry| found.offset >= retry.end || retry.offsets.contains(&found.offset))
+    });
     let wanted = (found.iter()).filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
     let mut failed = send(call, &request, partition_count, &records, deadline).await?;
@@ -76,6 +94,7 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
             "offset": one.record.offset.get(),
             "error": one.error.message,
             "maybe_written": one.maybe_written,
+            "rejected": one.is_rejected,
         })
     });
     response["failed"] = failed.collect::<Value>();
@@ -119,6 +138,11 @@ async fn send<'a>(
     }
     let options = producer_options(call, &request.target, records).await;
     let producer = Producer::new(call.cluster.client.clone(), options).await?;
+    if deadline.since(call.clock.now()) < DELIVERY_TIMEOUT {
+        return Err(ApiError::unavailable(
+            "reading the records took too long, so none of this step was sent",
+        ));
+    }
     let now = call.clock.wall();
     let mut deliveries = Vec::new();
     for record in records {

@@ -37,7 +37,7 @@ pub(in crate::api) async fn export(call: &Call) -> Outcome {
         uncommitted,
     } = call.body()?;
     let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
-    let mut records = scanner.run().await?;
+    let mut records = scanner.run(!uncommitted).await?;
     let match_count = records.len();
     records.retain(|found| uncommitted || found.is_committed());
     let mut text = String::new();

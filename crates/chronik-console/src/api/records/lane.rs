@@ -202,6 +202,23 @@ impl Lane {
         self.frontier = window.frontier.or(self.frontier);
     }
 
+    /// Leaves the first pending match to the next forward scan, which looks for its marker from there.
+    /// If this scan began there, the lane fails, because skipping the match could lose a committed record.
+    pub(super) fn end_before_pending(&mut self) {
+        let is_pending = |found: &Found| matches!(found.transaction, Some(Transaction::Pending(_)));
+        let Some(index) = self.found.iter().position(is_pending) else {
+            return;
+        };
+        self.edge = self.found[index].offset;
+        self.found.truncate(index);
+        if self.edge == self.range.start {
+            self.error = Some(format!(
+                "the outcome of the transaction at offset {} is not known yet; try again when the open transactions have ended, or read only committed records",
+                self.edge
+            ));
+        }
+    }
+
     pub(super) fn json(&self) -> Value {
         let range = |range: Range<i64>| json!({ "start": range.start, "end": range.end });
         let (scanned, remaining) = self.split();
@@ -323,6 +340,30 @@ mod tests {
                     "{direction:?} {limit} {offsets}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_pending_match_is_never_passed() {
+        for (start, is_stuck) in [(2, false), (4, true)] {
+            let direction = Direction::Forward;
+            let mut lane = Lane::new(PartitionId::new(0), direction, 0..9, Some(start), None);
+            let mut window = lane.window(9, 9).unwrap();
+            for offset in start..9 {
+                let found = Found {
+                    offset,
+                    rank: 0,
+                    kept: Kept::Json(Value::Null),
+                    memory: 1,
+                    transaction: (offset == 4).then_some(Transaction::Pending(7)),
+                };
+                window.add(direction, 0, Some(found));
+            }
+            lane.absorb(window, 9);
+            lane.end_before_pending();
+            assert_eq!(lane.split(), (start..4, 4..9));
+            assert!(lane.found.iter().all(|found| found.offset < 4));
+            assert_eq!(lane.error.is_some(), is_stuck);
         }
     }
 

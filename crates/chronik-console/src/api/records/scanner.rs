@@ -43,6 +43,7 @@ pub(super) struct Scanner<'a> {
     request: &'a Scan,
     search: Search,
     filter: Filter,
+    now_ms: i64,
     pub(super) columns: Columns,
     pub(super) encodings: Encodings,
     /// Whether a match is kept as a record, and not as JSON.
@@ -90,7 +91,8 @@ impl<'a> Scanner<'a> {
         let invalid = |code, error: SyntaxError| {
             ApiError::new(StatusCode::BAD_REQUEST, code, error.to_string())
         };
-        let filter = Filter::parse(&request.filter, call.clock.wall().as_millis());
+        let now_ms = (request.now_ms).unwrap_or_else(|| call.clock.wall().as_millis());
+        let filter = Filter::parse(&request.filter, now_ms);
         let filter = filter.map_err(|error| invalid("INVALID_FILTER", error))?;
         let columns = Columns::parse(&request.columns);
         let columns = columns.map_err(|error| invalid("INVALID_COLUMNS", error))?;
@@ -100,6 +102,7 @@ impl<'a> Scanner<'a> {
             request,
             search: Search::new(&request.search, request.search_in),
             filter,
+            now_ms,
             columns,
             encodings: Encodings {
                 key: request.key_format,
@@ -114,8 +117,8 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// The matches, by timestamp and in each partition's order.
-    pub(super) async fn run(&mut self) -> Result<Vec<Found>, ApiError> {
+    /// The matches, by timestamp and in each partition's order. With `needs_outcomes`, none is pending.
+    pub(super) async fn run(&mut self, needs_outcomes: bool) -> Result<Vec<Found>, ApiError> {
         Box::pin(self.rounds()).await?;
         let (_, bytes_max) = self.budget();
         Box::pin(transactions::resolve(
@@ -124,6 +127,11 @@ impl<'a> Scanner<'a> {
             bytes_max / 4,
         ))
         .await;
+        if needs_outcomes {
+            for lane in &mut self.lanes {
+                lane.end_before_pending();
+            }
+        }
         Ok(lane::merge(&mut self.lanes, self.limit))
     }
 
@@ -135,6 +143,7 @@ impl<'a> Scanner<'a> {
             "partition_count": self.partition_count,
             "read_records": self.scanned_records,
             "read_bytes": self.scanned_bytes,
+            "now_ms": self.now_ms,
             "missing_fields": self.filter.missing_fields(),
         })
     }

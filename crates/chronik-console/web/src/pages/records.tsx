@@ -63,7 +63,7 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
     if (scan.isRunning) scan.stop();
     setDialog(what);
   };
-  const source = { topic: topic.name, request, scan, onClose: close };
+  const source = { topic: topic.name, request: { ...request, now_ms: scan.nowMs }, scan, onClose: close };
   const isEmpty = scan.records.length === 0;
   const more = request.direction === "backward" ? "Load older records" : "Load newer records";
   return (

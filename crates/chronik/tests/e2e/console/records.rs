@@ -60,6 +60,10 @@ fn the_console_and_consume_find_and_export_the_same_records() {
     assert_eq!((code, &error["error"]), (Some(2), &json!("INVALID_FILTER")));
     assert!(text.contains(error["message"].as_str().unwrap()), "{text}");
 
+    let earlier = json!({ "filter": r#"$timestamp > "-1m""#, "now_ms": 60_000 });
+    let scan = browser.ok("POST /topics/orders/scan", earlier);
+    assert_eq!(column(&scan["records"], "offset"), json!([3, 2, 1, 0]));
+
     let export = |format| {
         let request = json!({ "scan": { "columns": "name" }, "format": format });
         let page = browser.ok("POST /topics/orders/export", request);
@@ -142,6 +146,11 @@ fn a_copy_keeps_the_bytes_ends_in_its_own_topic_and_lists_what_failed() {
         node.run("consume orders -o4 --key-format=auto -f %k", ""),
         "42bcd"
     );
+    let retry = json!([{ "partition": 0, "end": 3, "offsets": [1] }]);
+    let scan = json!({ "ranges": [{ "partition": 0, "end": 4 }] });
+    let request = json!({ "scan": scan, "target": "other", "retry": retry });
+    browser.ok("POST /topics/orders/copy", request);
+    assert_eq!(node.run("consume other -o4 -f %k", ""), "bd");
 
     browser.ok(
         "POST /topics",

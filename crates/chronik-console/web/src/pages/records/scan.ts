@@ -51,6 +51,8 @@ export interface Scan {
   /** The filter's fields that no record has had; undefined until one is read. */
   missingFields?: string[];
   readBytes: number;
+  /** What the filter's relative times count from. */
+  nowMs?: number;
   isRunning: boolean;
   /** Whether the user has stopped it. */
   isStopped?: boolean;
@@ -67,6 +69,7 @@ function advance(scan: Scan, page: Page): Scan {
     coverage: extend(scan.coverage, page),
     columns: page.columns,
     missingFields: page.read_records > 0 ? missing : scan.missingFields,
+    nowMs: page.now_ms,
     readBytes: scan.readBytes + page.read_bytes,
   };
 }
@@ -82,7 +85,11 @@ async function browse(
   const wanted = (Math.floor(scan.records.length / PAGE) + 1) * PAGE;
   for (;;) {
     const { records, coverage } = scan;
-    const rest = coverage.length > 0 && { ranges: ranges(coverage, "remaining"), time_ms: undefined };
+    const rest = coverage.length > 0 && {
+      ranges: ranges(coverage, "remaining"),
+      time_ms: undefined,
+      now_ms: scan.nowMs,
+    };
     const page = await call(ROUTE, { topic, signal, body: { ...request, ...rest, limit: wanted - records.length } });
     const canContinue = page.partitions.some((partition) => !partition.error && length(partition.remaining) > 0);
     const isRunning = canContinue && records.length + page.records.length < wanted;

@@ -1,7 +1,7 @@
 // Sending records to a topic: the choice, its confirmation, and the progress. The bytes stay on the nodes.
 
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { asError, call } from "../../api";
 import { count, counted, sum } from "../../format";
 import type { Response } from "../../openapi";
@@ -22,18 +22,24 @@ import {
   type Step,
   useJob,
 } from "./job";
+import { type Retries, rewind } from "./retry";
 import { type KafkaRecord, rangeOf } from "./scan";
 
 const ROUTE = "POST /topics/{topic}/copy";
 const FAILURES_SHOWN = 100;
 const SUGGESTIONS_MAX = 50;
 
+type Failed = Response<typeof ROUTE>["failed"][number];
+
 interface Totals {
   sent: number;
   skipped: number;
   deleted: number;
-  failedCount: number;
-  failed: Response<typeof ROUTE>["failed"];
+  rejectedCount: number;
+  /** The first records that the target refuses. */
+  rejected: Failed[];
+  /** The last step's other failures, which Continue repeats. */
+  unsent: Failed[];
 }
 
 export function SendButton({
@@ -66,7 +72,15 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
   const [target, setTarget] = useState<Topic>();
   const [refusal, setRefusal] = useState<string>();
   const [keeps, setKeeps] = useState({ keep_partitions: false, keep_timestamps: false });
-  const [totals, setTotals] = useState<Totals>({ sent: 0, skipped: 0, deleted: 0, failedCount: 0, failed: [] });
+  const [totals, setTotals] = useState<Totals>({
+    sent: 0,
+    skipped: 0,
+    deleted: 0,
+    rejectedCount: 0,
+    rejected: [],
+    unsent: [],
+  });
+  const retries = useRef<Retries>([]);
   const job = useJob();
   const ranges = record ? rangeOf(record) : rangesOf(scan, scope);
   const title = record ? "Send this record to a topic" : "Send records to a topic";
@@ -100,16 +114,23 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
 
   const step: Step = async (ranges) => {
     const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges };
-    const page = await call(ROUTE, { topic, body: { scan, target: target.name, ...keeps, uncommitted: !!record } });
+    const page = await call(ROUTE, {
+      topic,
+      body: { scan, target: target.name, ...keeps, uncommitted: !!record, retry: retries.current },
+    });
+    const rejected = page.failed.filter((one) => one.rejected);
     setTotals((last) => ({
       sent: last.sent + page.sent,
       skipped: last.skipped + page.skipped,
       deleted: last.deleted + sum(page.partitions, (of) => of.deleted),
-      failedCount: last.failedCount + page.failed.length,
-      failed: [...last.failed, ...page.failed].slice(0, FAILURES_SHOWN),
+      rejectedCount: last.rejectedCount + rejected.length,
+      rejected: [...last.rejected, ...rejected].slice(0, FAILURES_SHOWN),
+      unsent: page.failed.filter((one) => !one.rejected),
     }));
     if (page.failed.length > 0) job.stop();
-    return page.partitions;
+    const [coverage, retry] = rewind(page, retries.current);
+    retries.current = retry;
+    return coverage;
   };
 
   if (job.state !== "idle") {
@@ -202,8 +223,8 @@ function Outcome({
   totals: Totals;
   onLeave: () => void;
 }): JSX.Element {
-  const { sent, skipped, deleted, failed, failedCount } = totals;
-  const isGood = job.state === "done" && failedCount === 0 && deleted === 0;
+  const { sent, skipped, deleted, rejected, rejectedCount, unsent } = totals;
+  const isGood = job.state === "done" && rejectedCount === 0 && deleted === 0;
   const isUnknown = job.error && (job.error.code === "UNREACHABLE" || job.error.status >= 500);
   return (
     <>
@@ -222,12 +243,18 @@ function Outcome({
       {deleted > 0 && (
         <Notice tone="warn">{count(deleted)} of the offsets were deleted before they could be read.</Notice>
       )}
-      {failedCount > 0 && (
+      {unsent[0] && job.state === "stopped" && (
         <Notice tone="bad">
-          {counted(failedCount, "record")} failed
-          {failedCount > failed.length && `; the first ${failed.length} are listed`}.
+          {counted(unsent.length, "record")} failed. <Message text={unsent[0].error} /> Continue sends them again
+          {unsent.some((one) => one.maybe_written) && "; they may have been written, and would then arrive twice"}.
+        </Notice>
+      )}
+      {rejectedCount > 0 && (
+        <Notice tone="bad">
+          The target refused {counted(rejectedCount, "record")}
+          {rejectedCount > rejected.length && `; the first ${rejected.length} are listed`}.
           <ul>
-            {failed.map(({ partition, offset, error, maybe_written }) => (
+            {rejected.map(({ partition, offset, error, maybe_written }) => (
               <li key={`${partition}:${offset}`}>
                 <a
                   href={topicHref(topic, "records", { from: "offset", partition, offset })}
