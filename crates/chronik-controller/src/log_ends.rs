@@ -6,6 +6,7 @@
 //! ```
 //! The nodes report them for each election. They are not part of the metadata log.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use chronik_types::{CollectBTree, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
@@ -15,12 +16,12 @@ use crate::controller::MAX_RECORDS_PER_USER_REQUEST;
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::PartitionRegistration;
 
-/// The end of one replica's log. The greatest is the best leader.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// The end of one replica's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogEnd {
     /// Whether the node can read and write the log.
     pub is_usable: bool,
-    /// The leader epoch of the last record; `None` if there is no record.
+    /// The leader epoch of the last record; `None` if the log does not know it.
     pub last_epoch: Option<LeaderEpoch>,
     /// The log end offset.
     pub offset: Offset,
@@ -45,6 +46,19 @@ impl LogEnd {
             offset: Offset::new(r.i64()?),
         })
     }
+}
+
+/// The node whose log reaches furthest; of equal ones the first. A log without an epoch has no records, but
+/// all below its end were deleted, so it wins against a log that ends earlier.
+pub(crate) fn longest(ends: &[(NodeId, LogEnd)]) -> Option<NodeId> {
+    let best = |has_epoch: bool| {
+        let ends = ends.iter();
+        ends.filter(|(_, end)| end.last_epoch.is_some() == has_epoch)
+            .min_by_key(|(_, end)| Reverse((end.is_usable, end.last_epoch, end.offset)))
+    };
+    let both = best(true).into_iter().chain(best(false));
+    let longest = both.min_by_key(|(_, end)| Reverse((end.is_usable, end.offset)));
+    longest.map(|(node, _)| *node)
 }
 
 pub(crate) fn write(w: &mut Writer, ends: &LogEnds) {

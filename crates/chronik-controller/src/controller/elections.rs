@@ -12,7 +12,7 @@ use crate::delta::MetadataDelta;
 use crate::durability::effective_min_isr;
 use crate::election::{Election, Unclean};
 use crate::image::{MetadataImage, TopicImage};
-use crate::log_ends::LogEnds;
+use crate::log_ends::{self, LogEnds};
 use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
 use crate::request::{ElectLeaders, ElectionType};
 use crate::response::{ApiError, BalancedLeaders, ItemResult, PartitionResults};
@@ -159,17 +159,15 @@ impl<'a> Elections<'a> {
         let Some(ends) = self.log_ends else {
             return Ok(None);
         };
-        let mut longest = None;
+        let mut reported = Vec::new();
         for node in self.image.rivals(state) {
             let end = ends.get(&(topic.id, id, node)).ok_or_else(|| {
                 let text = format!("Node {node} did not report where its log ends; try again.");
                 ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text)
             })?;
-            if longest.is_none_or(|(best, _)| end > best) {
-                longest = Some((end, node));
-            }
+            reported.push((node, *end));
         }
-        Ok(longest.map(|(_, node)| node))
+        Ok(log_ends::longest(&reported))
     }
 }
 

@@ -26,13 +26,14 @@ use std::sync::Arc;
 use chronik_io::ExitCode;
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_io::task::{blocking, detached};
-use chronik_types::{Offset, TopicName};
+use chronik_types::{LeaderEpoch, Offset, TopicName};
 use tokio::sync::oneshot;
 
 use super::checkpoint::{Scope, sync};
 use super::compact::Cleaning;
 use super::{Failed, Found, Gate, PartitionLog, Shared, State, dir_name_of};
 use crate::batch::checksum;
+use crate::epochs::{self, LeaderEpochs};
 use crate::error::{FileError, LogError};
 use crate::index::open_if_there;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
@@ -109,6 +110,33 @@ impl PartitionLog {
             moved.map(|()| true)
         })
         .await
+    }
+
+    /// The last leader epoch and the end of the log that this replica would lead with, which during a
+    /// rebuild is the old one. The epoch is `None` if it is not known, as in a log that was reset.
+    pub fn end_as_leader(&self) -> Result<(Option<LeaderEpoch>, Offset), LogError> {
+        let extent = match self.cleanup_offsets().has_old_log {
+            true => self.read_extent()?,
+            false => None,
+        };
+        // If all records were deleted, the epoch of the last one begins at the log's end.
+        let last = |epochs: &LeaderEpochs, start: Offset, end: Offset| {
+            let offset = Offset::new(end.get() - 1).max(start);
+            (epochs.epoch_at(offset).filter(|_| end > Offset::ZERO), end)
+        };
+        let Some(extent) = extent else {
+            let state = self.lock();
+            return Ok(last(&state.epochs, state.log_start, state.log_end));
+        };
+        let epochs = self.read_old_epochs().unwrap_or_default();
+        Ok(last(&epochs, extent.log_start, extent.end.offset))
+    }
+
+    fn read_old_epochs(&self) -> Option<LeaderEpochs> {
+        let path = self.old_dir().join(epochs::FILE_NAME);
+        let file = self.shared.env.disk.open(&path, OpenMode::Read).ok()?;
+        let len = usize::try_from(file.len().ok()?).ok()?;
+        LeaderEpochs::decode(std::str::from_utf8(&read_up_to(&*file, 0, len).ok()?).ok()?)
     }
 
     /// Leaves the old log to the operator, as a stray directory.

@@ -79,13 +79,11 @@ impl Broker {
 
     fn log_end(&self, (topic, partition): (TopicId, PartitionId)) -> LogEnd {
         let log = self.replicas.logs().get(topic, partition);
-        let offset = log
-            .as_ref()
-            .map_or(Offset::ZERO, |log| log.offsets().log_end);
-        let written = log.as_ref().filter(|log| offset > log.offsets().log_start);
+        let end = log.as_ref().map(|log| log.end_as_leader().ok());
+        let (last_epoch, offset) = end.flatten().unwrap_or((None, Offset::ZERO));
         LogEnd {
-            is_usable: log.as_ref().is_none_or(|log| !log.is_offline()),
-            last_epoch: written.and_then(|log| log.epoch_at(Offset::new(offset.get() - 1))),
+            is_usable: end != Some(None) && log.is_none_or(|log| !log.is_offline()),
+            last_epoch,
             offset,
         }
     }

@@ -402,7 +402,13 @@ fn an_unclean_election_takes_a_usable_log_with_the_latest_epoch_and_waits_for_ev
         is_usable: false,
         ..log_end(9)
     };
+    let reset = LogEnd {
+        last_epoch: None,
+        ..log_end(7)
+    };
     let cases = [
+        (vec![log_end(5), reset], Some(3)),
+        (vec![reset, log_end(8)], Some(3)),
         (vec![log_end(5), log_end(5)], Some(2)),
         (vec![log_end(0), log_end(5)], Some(3)),
         (vec![log_end(5), later], Some(3)),
