@@ -2,11 +2,12 @@
 //!
 //! Absent: any check of its own; the controller refuses a node that is running.
 
-use chronik_client::{ClientOptions, Operation};
-use chronik_types::NodeId;
+use chronik_client::{Client, ClientOptions, Operation};
+use chronik_types::{ChronikVersion, NodeId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::super::connection::Target;
+use super::super::output::note;
 use super::super::{Outcome, confirm};
 use super::moves::{id_list, ids};
 use super::operate::plan::{counted, moves_table};
@@ -16,7 +17,8 @@ use super::{address, connect_to};
 const HELP: &str = "\
 Only offline partitions whose replicas are all on the named nodes are recreated.
 They get new replicas on running nodes, and start again at offset 0. A named node
-that returns keeps its old logs as stray directories.
+that returns keeps its old logs as stray directories; one of release 0.1.0 does
+so only if its process was stopped before it reconnects.
 Example: chronik cluster recreate-partitions --lost-nodes 2,3 --dry-run";
 
 pub(super) fn command() -> Command {
@@ -47,8 +49,10 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
     let topics = args.get_many::<String>("topic").into_iter().flatten();
+    let lost = ids(args, "lost-nodes", NodeId::new);
+    warn_of_old_nodes(&client, &lost).await;
     let operation = Operation::RecreatePartitions {
-        lost: ids(args, "lost-nodes", NodeId::new),
+        lost,
         topics: topics.cloned().collect(),
     };
     let mut mode = match args.get_flag("dry-run") {
@@ -71,4 +75,20 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         }
     }
     operate::run(&client, &operation, mode, args.get_flag("json")).await
+}
+
+/// An old node that was only cut off takes its logs for moved ones, and deletes them.
+async fn warn_of_old_nodes(client: &Client, lost: &[NodeId]) {
+    // The operation itself reports a cluster that does not respond.
+    let Ok(state) = client.poll_operations(false).await else {
+        return;
+    };
+    for id in lost {
+        let level = state.nodes.get(id).and_then(|node| node.feature_level_max);
+        if level.is_some_and(|level| level < ChronikVersion::Maintenance as i16) {
+            note(&format!(
+                "chronik: warning: node {id} has release 0.1.0 or older; if its process is only cut off, stop it before it reconnects, or it deletes its logs of these partitions"
+            ));
+        }
+    }
 }
