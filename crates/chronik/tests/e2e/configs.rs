@@ -165,8 +165,10 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
     for (scope, kind, name) in scopes {
         let mut here = describe(&connection, kind, name).await;
         // A small volume lowers the value in force, but not the default among the synonyms.
-        if let Some(config) = here.get_mut("segment.bytes") {
-            config.value = config.synonyms[0].value.clone();
+        for prefix in ["", "log.", "offsets.topic.", "transaction.state.log."] {
+            if let Some(config) = here.get_mut(&format!("{prefix}segment.bytes")) {
+                config.value = config.synonyms[0].value.clone();
+            }
         }
         let expected = reference.iter().filter(|((of, _), _)| *of == scope);
         for ((_, name), kafka) in expected {
