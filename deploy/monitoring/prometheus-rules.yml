@@ -97,7 +97,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has suspended retention by time and compaction."
+          summary: "{{ $labels.instance }} has suspended deletion by time."
           description: "Its clock is far from the voters' median, or it cannot reach them. Synchronize the clocks."
       - alert: ChronikCorruptLog
         expr: chronik_corrupt_ranges > 0

@@ -469,7 +469,7 @@ fn suspended_deletions(overview: &Overview) -> Vec<String> {
         let direction = if ahead > 0 { "ahead of" } else { "behind" };
         let off = span(Duration::from_millis(ahead.unsigned_abs()));
         Some(format!(
-            "node {id} has suspended deletion by time and compaction, because its clock is {off} {direction} the voters' median: synchronize the clocks"
+            "node {id} has suspended deletion by time, because its clock is {off} {direction} the voters' median: synchronize the clocks"
         ))
     };
     overview.nodes.keys().filter_map(warning).collect()

@@ -159,13 +159,13 @@ impl Clock {
         skew.filter(|skew| skew.saturating_abs() > SKEW_MS_MAX)
     }
 
-    /// The later of the wall clock and its reference. What is stamped with it does not look old once a
-    /// clock that is far behind has been corrected.
+    /// The wall clock, or its reference if the clock is far behind. What is stamped with it does not look
+    /// old once the clock has been corrected.
     #[must_use]
     pub fn latest_wall(&self) -> Timestamp {
         let wall = self.wall();
-        let skew = self.skew_of(wall).unwrap_or(0);
-        Timestamp::from_millis(wall.as_millis().saturating_sub(skew.min(0)))
+        let skew = self.skew_of(wall).filter(|skew| *skew < -SKEW_MS_MAX);
+        Timestamp::from_millis(wall.as_millis().saturating_sub(skew.unwrap_or(0)))
     }
 
     fn skew_of(&self, wall: Timestamp) -> Option<i64> {

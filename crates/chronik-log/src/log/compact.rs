@@ -252,12 +252,19 @@ impl PartitionLog {
         }
     }
 
+    /// While the clock is not trusted the time is 0, at which nothing is old.
     fn now_ms(&self) -> i64 {
-        self.shared.env.clock.wall().as_millis()
+        let now = self.shared.env.clock.trusted_wall();
+        now.map_or(0, Timestamp::as_millis)
     }
 
     fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
+        // A delete horizon is stored, so it counts from the present also then.
+        let horizon_delay = match now {
+            0 => self.shared.env.clock.latest_wall().as_millis(),
+            _ => 0,
+        };
         let mut state = self.lock();
         let may = state.config.cleanup_compact && state.cleaning.uncleanable.is_none();
         if state.gate != Gate::Open || !may {
@@ -292,7 +299,7 @@ impl PartitionLog {
             last_batches: state.producers.last_batches(),
             epoch_starts: later_epochs.map(|(_, start)| *start).collect(),
             delete_retention_ms: i64::try_from(state.config.delete_retention_ms)
-                .unwrap_or(i64::MAX),
+                .map_or(i64::MAX, |ms| ms.saturating_add(horizon_delay)),
             index_interval: state.config.index_interval_bytes,
             generation: state.generation,
             removable,

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_io::Rng;
 use chronik_io::fs::Disk;
+use chronik_io::{Rng, WallReference};
 use chronik_log::{
     ControlRecord, LogConfig, LogManager, PartitionLog, ReplicaStanding, StableOffsets,
 };
@@ -107,6 +107,32 @@ async fn a_tombstone_expires_on_an_idle_log_after_a_restart() {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         assert_eq!(values_of(&log, "deleted").len(), left);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_is_compacted_but_keeps_its_tombstones_while_the_clock_is_not_trusted() {
+    let world = SimWorld::new();
+    let env = world.env();
+    world.make_dir().await;
+    let opened = LogManager::open(&env, Path::new(DIR), by_hand()).await;
+    let (manager, _) = opened.unwrap();
+    let log = manager.create(key("t", 0), CLASSES[0], config(60_000));
+    let log = log.unwrap();
+    put(&log, "early", None);
+    roll_and_clean(&manager, &log).await;
+
+    env.clock.set_reference(WallReference::Unknown);
+    env.clock.step_wall(86_400_000);
+    put(&log, "late", Some("value"));
+    put(&log, "late", None);
+    for _ in 0..2 {
+        roll_and_clean(&manager, &log).await;
+    }
+    let left = || ["early", "late"].map(|key| values_of(&log, key).len());
+    assert_eq!(left(), [1, 1]);
+    env.clock.set_reference(WallReference::None);
+    roll_and_clean(&manager, &log).await;
+    assert_eq!(left(), [0, 1]);
 }
 
 /// Replicates a committed transaction with one record.
@@ -235,6 +261,22 @@ async fn a_crash_at_any_step_of_a_rebuild_leaves_the_old_log_or_the_complete_new
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_compares_the_old_log_of_a_rebuild_and_the_epoch_of_deleted_records() {
+    let (world, _) = stale_log(CLASSES[0]).await;
+    let (manager, _) = world.open_with(by_hand()).await;
+    let log = log_of(&manager);
+    let end = (log.latest_epoch(), log.offsets().log_end);
+    assert!(end.0.is_some());
+    assert_eq!(log.end_as_leader().unwrap(), end);
+    log.begin_rebuild().await.unwrap();
+    put(&log, "partial", None);
+    assert_eq!(log.end_as_leader().unwrap(), end);
+    assert!(log.restore_old_log().await.unwrap());
+    log.set_log_start(end.1).await.unwrap();
+    assert_eq!(log.end_as_leader().unwrap(), end);
 }
 
 #[tokio::test(start_paused = true)]

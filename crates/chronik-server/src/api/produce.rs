@@ -476,7 +476,7 @@ async fn append(
     };
     let batch = validator.check(&request).await?;
     let has_grown = batch.len() > request.records.len();
-    let now = node.env.clock.wall();
+    let now = node.env.clock.latest_wall();
     let disk = &node.disk_space;
     let refusal = match disk.admits(now.as_millis(), batch.len()) {
         true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),

@@ -135,7 +135,7 @@ fn log_change(clock: &Clock, was_skewed: bool) -> bool {
         (Some(ahead_ms), false) => tracing::warn!(
             event = "clock_skewed",
             ahead_ms,
-            "this node's clock is far from the voters' median; suspending deletion by time and compaction until the clocks agree"
+            "this node's clock is far from the voters' median; suspending deletion by time until the clocks agree"
         ),
         (None, true) => tracing::info!(
             event = "clock_agrees",

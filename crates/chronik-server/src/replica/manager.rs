@@ -254,8 +254,6 @@ impl DurableListener for ReplicaManager {
 
 impl StableOffsets for ReplicaManager {
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
-        // Compaction removes tombstones and markers by time, and stores when they may go.
-        self.replication.clock.trusted_wall()?;
         let key = log.key();
         let partition = self.get(key.topic_id, key.partition).ok()?;
         Some(partition.high_watermark())

@@ -268,7 +268,7 @@ impl Partition {
 
     /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
     fn append_replicated(&self, records: Bytes) -> Result<(), Duration> {
-        let wall = self.replication.clock.wall();
+        let wall = self.replication.clock.latest_wall();
         let appended = self.log.append_as_follower(wall, records);
         appended.map(drop).map_err(|error| {
             tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
@@ -291,7 +291,7 @@ impl Partition {
         may_use_reserve: impl Fn() -> bool,
     ) -> bool {
         let disk = &self.replication.disk_space;
-        let now = self.replication.clock.wall().as_millis();
+        let now = self.replication.clock.latest_wall().as_millis();
         if self.topic.is_internal() || disk.admits(now, records.len()) {
             return true;
         }

@@ -24,7 +24,7 @@ impl Partition {
     /// Appends a marker, which is complete once the high watermark has passed it. The disk's reserve
     /// does not apply: a transaction that cannot end would block consumers and compaction.
     pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Append, ProduceError> {
-        let now = self.replication.clock.wall();
+        let now = self.replication.clock.latest_wall();
         self.append(Acks::All, |log, leadership| {
             log.append_marker(now, leadership.epoch, marker)
         })
