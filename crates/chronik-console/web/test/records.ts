@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import type { Message } from "kafkajs";
 import type { Browser } from "playwright-core";
+import { type Retries, rewind } from "../src/pages/records/retry";
 import { Tab } from "./browser";
 import { type Cluster, PASSWORD } from "./cluster";
 import type { Shop } from "./shop";
@@ -156,6 +157,29 @@ export function recordTests(cluster: Cluster, shop: Shop, browser: Browser, tab:
     }
     await tab.click("Refresh");
     await tab.sees("3 records from");
+  });
+
+  test("a copy of records goes back to its failures until each is sent or refused", () => {
+    const response = (start: number, failed: number[], rejected: number[] = []) =>
+      ({
+        partitions: [{ partition: 0, remaining: { start, end: 100 } }],
+        failed: [...failed, ...rejected].map((offset) => ({
+          partition: 0,
+          offset,
+          rejected: rejected.includes(offset),
+        })),
+      }) as Parameters<typeof rewind>[0];
+    let retries: Retries = [];
+    const next = (...args: Parameters<typeof response>) => {
+      const [coverage, after] = rewind(response(...args), retries);
+      retries = after;
+      return [coverage[0]?.remaining?.start, after[0]?.end, after[0]?.offsets];
+    };
+    assert.deepEqual(next(50, [10, 40], [5]), [10, 50, [10, 40]]);
+    // This page ends before the first one did, so the records up to 50 must still be left out.
+    assert.deepEqual(next(30, [10]), [10, 50, [10, 40]]);
+    assert.deepEqual(next(30, []), [40, 50, [40]]);
+    assert.deepEqual(next(45, []), [50, undefined, undefined]);
   });
 
   test("records cannot be sent without the right to write", async () => {

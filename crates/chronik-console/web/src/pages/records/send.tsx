@@ -6,9 +6,9 @@ import { asError, call } from "../../api";
 import { count, counted, sum } from "../../format";
 import type { Response } from "../../openapi";
 import { topicHref } from "../../route";
-import { useSession } from "../../session";
 import { Message, Notice } from "../../ui/basics";
 import { Field } from "../../ui/dialog";
+import { useRefusal } from "../../ui/rights";
 import type { Topic } from "../topic";
 import {
   describe,
@@ -51,14 +51,9 @@ export function SendButton({
   isEmpty?: boolean;
   onClick: () => void;
 }): JSX.Element {
-  const reason = useSession().read_only_reason;
+  const reason = useRefusal(label);
   return (
-    <button
-      type="button"
-      disabled={!!reason || isEmpty}
-      title={reason ? `The console is read-only: ${reason}` : undefined}
-      onClick={onClick}
-    >
+    <button type="button" disabled={!!reason || isEmpty} title={reason} onClick={onClick}>
       {label}
     </button>
   );
