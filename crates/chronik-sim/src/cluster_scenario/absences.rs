@@ -32,6 +32,8 @@ use crate::world::{Stuck, World};
 
 /// Beyond the defaults of all retentions and of `chronik.replica.absence.max.ms`.
 const JUMP_MS: i64 = 8 * 86_400_000;
+/// After a jump, a node deletes nothing by time until it has read the voters' clocks again.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The live keys of a compacted partition, with their values.
 type Contents = BTreeMap<Bytes, Bytes>;
@@ -123,7 +125,7 @@ fn start(world: &mut World<'_>, clients: &Clients) -> Result<Table, Stuck> {
 /// Keeps a node down or cut off, and returns its machine.
 fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck> {
     let at = any(world);
-    let (is_cut_off, jumps) = (world.rng.below(3) == 0, world.rng.below(3) == 0);
+    let (is_cut_off, jumps) = (world.rng.below(3) == 0, world.rng.below(4) == 0);
     let lasts = millis(&world.rng, 3500, 6000);
     let name = world.machines[at].name;
     world.note(&format!(
@@ -142,6 +144,7 @@ fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck>
         for machine in &world.machines {
             machine.host.set_skew(*jumped_ms + skew_of(&world.rng));
         }
+        world.cut_for(&links, CLOCK_CHECK_INTERVAL)?;
     }
     world.cut_for(&links, lasts / 2)?;
     if !is_cut_off {
