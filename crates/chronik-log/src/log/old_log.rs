@@ -3,7 +3,7 @@
 //! ```text
 //! begin:    sync ─► write `log-end` ─► rename to `<name>.<topic id>-stale` ─► reset in the journal
 //! finish:   sync the new log ─► remove `log-end` ─► delete the directory
-//! restore:  delete the new log's directory ─► old recovery point in the journal ─► rename back ─► load
+//! restore:  sync the new log ─► rename it to `-stray` ─► old recovery point in the journal ─► rename back ─► load
 //! ```
 //!
 //! Each step is durable before the next. After a crash, a `-stale` directory with `log-end` is an old log;
@@ -16,7 +16,7 @@
 //! <checksum>                                         the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Keeps I1: the old log may become the last copy. Absent: when to rebuild (`chronik-replication`).
+//! Keeps I1: either log may become the last copy. Absent: when to rebuild (`chronik-replication`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -52,6 +52,13 @@ struct Extent {
     end: RecoveryPoint,
 }
 
+/// What the files of a log become when it is emptied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum KeptAs {
+    OldLog,
+    Stray,
+}
+
 impl PartitionLog {
     /// Empties the log, and keeps its files as the old log. If there already is an old log, that one
     /// stays. The caller appends nothing meanwhile.
@@ -60,11 +67,7 @@ impl PartitionLog {
         // The gate must open again even if the caller goes away.
         detached(async move {
             if !log.cleanup_offsets().has_old_log {
-                let _no_swap = log.rewriting.lock().await;
-                log.close_gate()?;
-                let moved = log.move_aside().await;
-                log.directory_is_free();
-                moved?;
+                log.empty_and_keep(KeptAs::OldLog).await?;
             }
             log.reset(log.offsets().log_start).await
         })
@@ -90,18 +93,21 @@ impl PartitionLog {
         Ok(self.shared.remover.rename_for_deletion(&self.old_name())?)
     }
 
-    /// Gives up a rebuild: the old log takes the place of the new one. Returns false if there is no
-    /// usable old log. The caller appends nothing meanwhile.
+    /// Gives up a rebuild, and returns whether the old log has taken the place of the new one. It does
+    /// unless it is unusable or the new log has overtaken it. The other log becomes a stray directory.
+    /// The caller appends nothing meanwhile.
     pub async fn restore_old_log(self: &Arc<Self>) -> Result<bool, LogError> {
         if !self.cleanup_offsets().has_old_log {
             return Ok(false);
         }
         let log = Arc::clone(self);
         detached(async move {
-            let Some(extent) = log.read_extent()? else {
+            let Some(extent) = log.read_extent()?.filter(|old| !log.has_overtaken(*old)) else {
+                log.flush_to_disk().await?;
                 log.keep_old_log_as_stray().await?;
                 return Ok(false);
             };
+            log.empty_and_keep(KeptAs::Stray).await?;
             log.reset(extent.log_start).await?;
             let _no_swap = log.rewriting.lock().await;
             log.close_gate()?;
@@ -162,13 +168,27 @@ impl PartitionLog {
         Ok(())
     }
 
-    async fn move_aside(self: &Arc<Self>) -> Result<(), LogError> {
+    /// A partial copy that ends below its removal offset lacks too many keys to be preferred.
+    fn has_overtaken(&self, old: Extent) -> bool {
+        let (start, end) = (self.offsets().log_start, self.offsets().log_end);
+        end > start.max(old.end.offset) && end >= self.cleanup_offsets().removal
+    }
+
+    async fn empty_and_keep(self: &Arc<Self>, kept_as: KeptAs) -> Result<(), LogError> {
+        let _no_swap = self.rewriting.lock().await;
+        self.close_gate()?;
+        let moved = self.move_aside(kept_as).await;
+        self.directory_is_free();
+        moved
+    }
+
+    async fn move_aside(self: &Arc<Self>, kept_as: KeptAs) -> Result<(), LogError> {
         let disk = &self.shared.env.disk;
         self.shared.journal.queue.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
         let work = self.begin_checkpoint(Scope::Everything)?;
         sync(&self.shared, work.as_slice()).await;
-        let (path, file, _) = {
+        let written = {
             let state = self.lock();
             state.check_busy()?;
             if state.segments.is_empty() {
@@ -178,9 +198,12 @@ impl PartitionLog {
                 log_start: state.log_start,
                 end: self.point_at_end(&state),
             };
-            self.write_whole(FILE, extent.encode().into_bytes())?
+            let write = || self.write_whole(FILE, extent.encode().into_bytes());
+            (kept_as == KeptAs::OldLog).then(write).transpose()?
         };
-        if let Err(e) = file.sync().await {
+        if let Some((path, file, _)) = written
+            && let Err(e) = file.sync().await
+        {
             self.fatal(FileError::new("sync", &path, e)).await?;
         }
         if let Err(e) = disk.sync_dir(&self.dir).await {
@@ -189,9 +212,14 @@ impl PartitionLog {
         {
             let mut state = self.lock();
             state.check_busy()?;
-            let to = self.old_dir();
-            let renamed = disk.rename(&self.dir, &to);
-            renamed.map_err(|e| FileError::new("rename", &to, e))?;
+            match kept_as {
+                KeptAs::OldLog => {
+                    let to = self.old_dir();
+                    let renamed = disk.rename(&self.dir, &to);
+                    renamed.map_err(|e| FileError::new("rename", &to, e))?;
+                }
+                KeptAs::Stray => keep_as_stray(&self.shared, &self.dir_name)?,
+            }
             self.forget_directory(&mut state);
         }
         // Only then may a state record say that the log is empty.
@@ -380,9 +408,9 @@ pub(crate) fn find_old_logs(
 fn keep_as_stray(shared: &Shared, name: &str) -> Result<(), FileError> {
     if let Some(renamed) = shared.remover.rename_aside(name, "-stray")? {
         tracing::warn!(
-            event = "old_log_set_aside",
+            event = "rebuild_log_kept",
             renamed,
-            "keeping the old log of an unfinished rebuild as a stray directory"
+            "keeping a log of an unfinished rebuild as a stray directory"
         );
     }
     Ok(())

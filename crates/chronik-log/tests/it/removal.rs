@@ -218,9 +218,39 @@ async fn rebuild(log: &Arc<PartitionLog>, finishes: bool) -> Option<()> {
 }
 
 fn stale_directories(world: &SimWorld) -> usize {
+    directories(world, "-stale").len()
+}
+
+fn directories(world: &SimWorld, suffix: &str) -> Vec<String> {
     let entries = world.disk.list(Path::new(DIR)).unwrap();
-    let stale = entries.iter().filter(|e| e.name.ends_with("-stale"));
-    stale.count()
+    let names = entries.into_iter().map(|entry| entry.name);
+    names.filter(|name| name.ends_with(suffix)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_that_is_given_up_keeps_the_log_that_it_does_not_go_on_with() {
+    let (before, old) = stale_log(CLASSES[0]).await;
+    for (batches, removal, is_restored) in [(10, 0, true), (80, 9000, true), (80, 5, false)] {
+        let world = before.copy().await;
+        let (manager, _) = world.open_with(by_hand()).await;
+        let log = log_of(&manager);
+        log.begin_rebuild().await.unwrap();
+        log.set_removal_offset(Offset::new(removal)).await.unwrap();
+        fill(&log, batches, &mut Records::new());
+        let new = records_of(&read_all(&log));
+        assert_eq!(log.restore_old_log().await.unwrap(), is_restored);
+        manager.abort().await;
+        world.disk.crash_losing_unsynced();
+
+        let (manager, _) = world.open_with(by_hand()).await;
+        let found = records_of(&read_all(&log_of(&manager)));
+        assert_eq!(&found, if is_restored { &old } else { &new });
+        assert_eq!(stale_directories(&world), 0);
+        let strays = directories(&world, "-stray");
+        assert_eq!(strays.len(), 1);
+        let files = world.disk.list(&Path::new(DIR).join(&strays[0])).unwrap();
+        assert!(files.iter().any(|file| file.name.contains(".log")));
+    }
 }
 
 #[tokio::test(start_paused = true)]

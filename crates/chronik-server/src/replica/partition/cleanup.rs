@@ -219,7 +219,7 @@ impl Partition {
     }
 
     /// Called between [`Self::settle`] and [`Self::lead`]. A replica that is being rebuilt is elected only
-    /// uncleanly, and then leads with its old log, because a partial copy lacks keys. Returns whether the
+    /// uncleanly, and then leads with its old log unless the new one has overtaken it. Returns whether the
     /// replica may lead.
     pub(crate) async fn prepare_to_lead(&self) -> bool {
         if self.is_rebuilding() && !self.log.is_offline() {
