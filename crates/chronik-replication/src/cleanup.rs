@@ -24,6 +24,12 @@ pub struct Compacted {
 }
 
 impl Compacted {
+    /// Stands for a log that needs no comparison.
+    pub const MIXES_WITH_ANY: Self = Self {
+        cleaned: Offset::new(i64::MAX),
+        removal: Offset::ZERO,
+    };
+
     /// Whether batches of the two logs from `start` on may be mixed: neither has a record whose
     /// tombstone or marker the other may lack.
     #[must_use]

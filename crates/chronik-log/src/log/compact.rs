@@ -544,6 +544,8 @@ impl PartitionLog {
 
     /// Has the next compaction read the keys from `from` on again, also after a crash.
     pub(super) async fn mark_dirty_from(&self, from: Offset) -> Result<(), CleanError> {
+        // The removal offset cannot be raised again until that compaction has ended.
+        self.store_removal().await?;
         {
             let mut state = self.lock();
             if state.gate == Gate::Deleted || !state.is_compacted_beyond(from) {

@@ -4,7 +4,7 @@
 //! ```text
 //! request:  topic uuid, partition i32, from i64, upto i64, witness option (offset i64, epoch i32),
 //!           and optionally, from feature level 6 on, cleaned offset i64, removal offset i64
-//! response: next offset option i64, batches
+//! response: the replica's removal offset i64 if the request had one, next offset option i64, batches
 //! ```
 //!
 //! The response has all that the replica holds from `from` up to the next offset; without one, the
@@ -37,8 +37,16 @@ pub(crate) struct RangeFetch {
     /// The range's last offset or a later one, with its leader epoch in the requester's log. Without it,
     /// only committed records are returned.
     pub(crate) witness: Option<(Offset, LeaderEpoch)>,
-    /// How far the requester has compacted, if one of the two replicas may be stale (decision 0032).
+    /// How far the requester has compacted (decision 0032); `None` below feature level 6.
     pub(crate) compacted: Option<Compacted>,
+}
+
+/// The response to a [`RangeFetch`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RangeResponse {
+    /// The batches may lack tombstones and markers below this offset. It is taken after they were read.
+    pub(crate) removal: Option<Offset>,
+    pub(crate) read: Option<LogRead>,
 }
 
 impl RangeFetch {
@@ -124,27 +132,41 @@ pub(crate) async fn respond(replicas: &Arc<ReplicaManager>, body: &[u8]) -> Resu
     let request = RangeFetch::decode(body).map_err(|error| error.to_string())?;
     let partition = replicas.get(request.partition.0, request.partition.1);
     let partition = partition.map_err(|_| "this node has no such replica".to_owned())?;
-    let read = task::blocking(move || request.read(&partition)).await;
-    Ok(encode_response(read.map_err(|error| error.to_string())?))
+    let (compacted, source) = (request.compacted, Arc::clone(&partition));
+    let read = task::blocking(move || request.read(&source)).await;
+    Ok(encode_response(RangeResponse {
+        removal: compacted.map(|_| partition.compacted().removal),
+        read: read.map_err(|error| error.to_string())?,
+    }))
 }
 
-fn encode_response(read: Option<LogRead>) -> Bytes {
+fn encode_response(response: RangeResponse) -> Bytes {
     let mut w = Writer::default();
-    w.option(read, |w, read| {
+    if let Some(removal) = response.removal {
+        w.i64(removal.get());
+    }
+    w.option(response.read, |w, read| {
         w.i64(read.next_offset.get());
         w.bytes.extend_from_slice(&read.batches);
     });
     w.bytes.into()
 }
 
-pub(crate) fn decode_response(bytes: &Bytes) -> Result<Option<LogRead>, DecodeError> {
+pub(crate) fn decode_response(
+    request: &RangeFetch,
+    bytes: &Bytes,
+) -> Result<RangeResponse, DecodeError> {
     let mut r = Reader::new(bytes);
+    let removal = request.compacted.map(|_| r.i64()).transpose()?;
     let next_offset = r.option(|r| Ok(Offset::new(r.i64()?)))?;
     let batches = bytes.slice(bytes.len() - r.rest().len()..);
-    Ok(next_offset.map(|next_offset| LogRead {
-        batches,
-        next_offset,
-    }))
+    Ok(RangeResponse {
+        removal: removal.map(Offset::new),
+        read: next_offset.map(|next_offset| LogRead {
+            batches,
+            next_offset,
+        }),
+    })
 }
 
 #[cfg(test)]
@@ -180,9 +202,15 @@ mod tests {
             batches: Bytes::from_static(b"batches"),
             next_offset: Offset::new(8),
         };
-        let stored = Bytes::from_static(b"\x01\0\0\0\0\0\0\0\x08batches");
-        for (stored, response) in [(stored, Some(read)), (Bytes::from_static(b"\0"), None)] {
-            assert_eq!(decode_response(&stored).unwrap(), response);
+        let stored = &b"\0\0\0\0\0\0\0\x04\x01\0\0\0\0\0\0\0\x08batches"[..];
+        for (stored, removal, read) in [
+            (stored, Some(Offset::new(4)), Some(read.clone())),
+            (&stored[8..], None, Some(read)),
+            (&b"\0"[..], None, None),
+        ] {
+            request.compacted = removal.map(|_| Compacted::default());
+            let (stored, response) = (Bytes::from_static(stored), RangeResponse { removal, read });
+            assert_eq!(decode_response(&request, &stored).unwrap(), response);
             assert_eq!(encode_response(response), stored);
         }
     }

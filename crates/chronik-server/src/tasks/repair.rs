@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_log::{Damage, LogError, LogRead};
+use chronik_replication::Compacted;
 use chronik_types::{ChronikVersion, LeaderEpoch, NodeId, Offset};
 
 use crate::broker::Broker;
@@ -154,12 +155,16 @@ async fn repair_piece(
     });
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
-        let fetch = |request| fetch(node, other, request);
+        let fetch = |request| fetch(node, partition, other, request);
         // The removal offset never passes a complete replica, so two of those need no comparison.
-        let may_be_stale = !is_complete(&other) || !is_complete(&node.config.node_id);
-        let compares = may_be_stale && image.has_level(ChronikVersion::Maintenance);
+        let compacted = match is_complete(&other) && is_complete(&node.config.node_id) {
+            true => Compacted::MIXES_WITH_ANY,
+            false => partition.compacted(),
+        };
         let request = RangeFetch {
-            compacted: compares.then(|| partition.compacted()),
+            compacted: image
+                .has_level(ChronikVersion::Maintenance)
+                .then_some(compacted),
             ..request.clone()
         };
         let intact = match fetch_piece(request, fetch).await {
@@ -218,6 +223,7 @@ async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, String>>>(
 
 async fn fetch(
     node: &Broker,
+    partition: &Partition,
     other: NodeId,
     request: RangeFetch,
 ) -> Result<Option<LogRead>, String> {
@@ -235,7 +241,12 @@ async fn fetch(
     while is_live() {
         if let Ok(response) = tokio::time::timeout(LIVENESS_INTERVAL, &mut call).await {
             let response = response.map_err(|error| error.to_string())?;
-            return decode_response(&response).map_err(|error| error.to_string());
+            let response = decode_response(&request, &response);
+            let response = response.map_err(|error| error.to_string())?;
+            if let Some(removal) = response.removal.filter(|_| response.read.is_some()) {
+                partition.note_source_removal(removal);
+            }
+            return Ok(response.read);
         }
     }
     Err(not_live())

@@ -42,6 +42,12 @@ impl Partition {
         }))
     }
 
+    /// Another replica's batches may lack tombstones and markers below `removal`, and so will this log
+    /// once they are written. A repair stores the offset first.
+    pub(crate) fn note_source_removal(&self, removal: Offset) {
+        self.log.raise_removal_offset(removal);
+    }
+
     /// Replaces the start of a corrupt range with another replica's batches.
     pub(crate) async fn repair(&self, damage: Damage, intact: LogRead) -> Result<(), LogError> {
         self.log.repair(damage, intact).await
