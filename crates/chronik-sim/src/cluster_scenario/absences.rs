@@ -27,7 +27,7 @@ use crate::clients::{Clients, KEYED, Outcomes, Table};
 use crate::machine::{Plan, Variant, skew_of};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{coin, millis};
+use crate::trouble::{Trouble, coin, millis};
 use crate::world::{Stuck, World};
 
 /// Beyond the defaults of all retentions and of `chronik.replica.absence.max.ms`.
@@ -68,9 +68,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
                 world.cut_power_after(at, millis(&world.rng, 0, 600));
                 world.until("power cuts do not end", World::is_powered)?;
             }
-            // A drawn clock would be eight days behind the others.
-            let fault = Fault::draw(world, only);
-            if let Some(fault) = fault.filter(|fault| !matches!(fault, Fault::Clock { .. })) {
+            if let Some(fault) = draw_fault(world, only) {
                 fault.strike(world)?;
             }
             world.until("power cuts do not end", World::is_powered)?;
@@ -78,6 +76,20 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         }
         finish(world, clients, &table)
     })
+}
+
+/// One of the cluster's faults, fitted to this scenario's hosts and clocks.
+fn draw_fault(world: &World<'_>, only: Option<Kind>) -> Option<Fault> {
+    let mut fault = Fault::draw(world, only)?;
+    if let Fault::Machine {
+        trouble: Trouble::Unreachable { host, .. },
+        ..
+    } = &mut fault
+    {
+        *host = "writers";
+    }
+    // A drawn clock would be eight days behind the others.
+    (!matches!(fault, Fault::Clock { .. })).then_some(fault)
 }
 
 fn start(world: &mut World<'_>, clients: &Clients) -> Result<Table, Stuck> {
