@@ -119,10 +119,10 @@ impl PartitionLog {
     }
 
     /// The last leader epoch and the end of the log that this replica would lead with, which during a
-    /// rebuild is the old one. The epoch is `None` if it is not known, as in a log that was reset.
+    /// rebuild may be the old one. The epoch is `None` if it is not known, as in a log that was reset.
     pub fn end_as_leader(&self) -> Result<(Option<LeaderEpoch>, Offset), LogError> {
         let extent = match self.cleanup_offsets().has_old_log {
-            true => self.read_extent()?,
+            true => self.read_extent()?.filter(|old| !self.has_overtaken(*old)),
             false => None,
         };
         // If all records were deleted, the epoch of the last one begins at the log's end.

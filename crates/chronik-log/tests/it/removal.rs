@@ -238,7 +238,9 @@ async fn a_rebuild_that_is_given_up_keeps_the_log_that_it_does_not_go_on_with() 
         log.set_removal_offset(Offset::new(removal)).await.unwrap();
         fill(&log, batches, &mut Records::new());
         let new = records_of(&read_all(&log));
+        let (_, end) = log.end_as_leader().unwrap();
         assert_eq!(log.restore_old_log().await.unwrap(), is_restored);
+        assert_eq!(log.offsets().log_end, end);
         manager.abort().await;
         world.disk.crash_losing_unsynced();
 
