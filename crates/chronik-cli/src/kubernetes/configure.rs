@@ -3,6 +3,7 @@
 //! It runs in an init container, so the node itself has no token. A missing label or address is an
 //! error: a node without them would place replicas wrongly, or be unreachable from outside.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::api::{Api, address};
 use crate::load_test::{duration, failure, option, usage, value};
-use crate::output::note;
+use crate::output::{json_flag, note, result};
 use crate::{Failure, Outcome, text_file};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -42,13 +43,14 @@ pub(super) fn command() -> Command {
             option("wait", "DURATION", "How long to wait for the load balancer's address")
                 .default_value("2m")
                 .value_parser(duration),
+            json_flag(),
         ])
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let api = Api::of_this_pod()?;
     let text = |name: &str| args.get_one::<String>(name).map(String::as_str);
-    let mut settings = Vec::new();
+    let mut settings = BTreeMap::new();
     if let Some((name, label)) = text("node").zip(text("rack-label")) {
         let node = api.get(&format!("nodes/{name}")).await?;
         let rack = node["metadata"]["labels"][label].as_str();
@@ -57,24 +59,22 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
                 "the Kubernetes node {name} has no label {label}; add it, or change the chart's rack.label"
             ))
         })?;
-        settings.push(("broker.rack", rack.to_owned()));
+        settings.insert("broker.rack", rack.to_owned());
     }
     if let Some((service, others)) = text("service").zip(text("advertise")) {
         let external = wait_for_address(&api, service, text("host"), value(args, "wait")).await?;
         let listeners = format!("{others},EXTERNAL://{external}");
-        settings.push(("advertised.listeners", listeners));
+        settings.insert("advertised.listeners", listeners);
     }
     let (from, to): (PathBuf, PathBuf) = (value(args, "from"), value(args, "to"));
-    let mut config = text_file::read(from, decode_config).map_err(usage)?;
-    config.push('\n');
-    for (name, setting) in settings {
-        // A JSON string is also a TOML string.
-        let line = format!("{} = {}", json!(name), json!(setting));
-        note(&line);
-        config.extend([line.as_str(), "\n"]);
-    }
-    std::fs::write(&to, config)
-        .map_err(|error| failure(format!("cannot write {}: {error}", to.display())))
+    let shared = text_file::read(from, decode_config).map_err(usage)?;
+    // A JSON string is also a TOML string.
+    let lines = settings.iter();
+    let lines = lines.map(|(name, setting)| format!("{} = {}", json!(name), json!(setting)));
+    let added = lines.collect::<Vec<_>>().join("\n");
+    std::fs::write(&to, format!("{shared}\n{added}\n"))
+        .map_err(|error| failure(format!("cannot write {}: {error}", to.display())))?;
+    result(args, &json!({ "settings": settings }), &added)
 }
 
 async fn wait_for_address(

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::api::Api;
 use crate::Outcome;
 use crate::load_test::{failure, option, value};
-use crate::output::note;
+use crate::output::{json_flag, note, result};
 
 pub(super) fn command() -> Command {
     Command::new("grow-volumes")
@@ -21,23 +21,34 @@ pub(super) fn command() -> Command {
                 .num_args(1..)
                 .help("The names of the claims"),
         )
+        .arg(json_flag())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let api = Api::of_this_pod()?;
     let size: String = value(args, "size");
     let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
-    let mut failed = Vec::new();
+    let (mut grown, mut failed) = (Vec::new(), Vec::new());
     for claim in args.get_many::<String>("CLAIM").into_iter().flatten() {
         let path = api.namespaced("persistentvolumeclaims", claim);
         match api.patch(&path, &patch).await {
-            Ok(_) => note(&format!("{claim} requests {size}")),
+            Ok(_) => grown.push(claim.as_str()),
             Err(error) => {
                 note(&error.message);
                 failed.push(claim.as_str());
             }
         }
     }
+    let text = format!(
+        "{} of {} claims request {size}",
+        grown.len(),
+        grown.len() + failed.len()
+    );
+    result(
+        args,
+        &json!({ "size": size, "grown": grown, "failed": failed }),
+        &text,
+    )?;
     match failed.is_empty() {
         true => Ok(()),
         false => Err(failure(format!(

@@ -13,7 +13,7 @@ use crate::Outcome;
 use crate::cluster::operate::{self, Mode};
 use crate::cluster::{self, explain};
 use crate::load_test::failure;
-use crate::output::note;
+use crate::output::{json_flag, note};
 
 /// The most topics that a refusal names.
 const NAMED_MAX: usize = 5;
@@ -28,7 +28,10 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(i32).range(0..))
                 .help("The IDs of the nodes"),
         )
-        .arg(cluster::bootstrap())
+        .args([
+            json_flag().help("Print one line of JSON for each removal"),
+            cluster::bootstrap(),
+        ])
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
@@ -47,7 +50,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     // The controller accepts no second removal while replicas move.
     for id in leaving.into_iter().rev() {
-        operate::run(&client, &Operation::RemoveNode(id), Mode::Wait(None), false).await?;
+        let (removal, as_json) = (Operation::RemoveNode(id), args.get_flag("json"));
+        operate::run(&client, &removal, Mode::Wait(None), as_json).await?;
     }
     Ok(())
 }
