@@ -43,6 +43,11 @@ impl<T> Mutex<T> {
     pub fn lock(&self) -> MutexGuard<'_, T> {
         Guard::new(self.0.lock())
     }
+
+    /// The value, once no other thread can take the lock.
+    pub fn into_inner(self) -> T {
+        unpoisoned(self.0.into_inner())
+    }
 }
 
 impl<T> RwLock<T> {

@@ -3,6 +3,8 @@
 //! The task that is spawned is the one the handle aborts: nothing runs on behind it.
 //! Absent: no cancellation tokens, no tracking of who is still running.
 
+mod parallel;
+
 use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,6 +13,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::task::{JoinHandle, JoinSet};
+
+pub use parallel::map_in_parallel;
 
 use crate::env::{Exit, ExitCode};
 use crate::panic;

@@ -98,6 +98,10 @@ pub struct LogManagerOptions {
     pub delete_step_bytes: u64,
     /// Bytes of the [`crate::CodecPool`].
     pub codec_memory_bytes: usize,
+    /// Bytes of producer state beyond which producers expire early.
+    pub producer_memory_bytes: usize,
+    /// The logs that a start recovers at the same time.
+    pub recovery_threads: usize,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,
     /// Bytes that a compaction, or the journal file of a recovery, leaves free on the disk.
@@ -126,6 +130,8 @@ impl Default for LogManagerOptions {
             index_sync_bytes: 8 << 20,
             delete_step_bytes: 16 << 20,
             codec_memory_bytes: 32 << 20,
+            producer_memory_bytes: usize::MAX,
+            recovery_threads: 1,
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
             journal_free_bytes_min: 0,

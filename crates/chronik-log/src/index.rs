@@ -306,7 +306,9 @@ impl<E: Entry> Index<E> {
         disk: &dyn Disk,
         holds: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
-        match self.last_in_tail(&holds) {
+        // A start searches the end of every segment, which then needs no read of its index.
+        let last = self.last.filter(&holds);
+        match last.or_else(|| self.last_in_tail(&holds)) {
             Some(entry) => Ok(Some(entry)),
             None => self.written_part().last_where(disk, holds),
         }

@@ -14,12 +14,14 @@
 //!   checks a whole segment and rebuilds its indexes.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `old_log`: what a replica keeps while it is rebuilt.
+//! - `closed`: totals of the closed segments.
 //! - `expiry`: producers that have stopped writing.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
 mod change;
 mod checkpoint;
+mod closed;
 mod compact;
 mod damage;
 mod expiry;
@@ -50,6 +52,7 @@ use chronik_types::{
 
 pub use append::{AppendAsLeader, Appended};
 pub(crate) use checkpoint::{Scope, sync};
+use closed::ClosedSegments;
 use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
 pub use compact::{CleanupOffsets, Compaction, CompactionProgress, CompactionRun, ReplicaStanding};
@@ -76,6 +79,7 @@ use crate::journal::queue;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
 use crate::producers::{ActiveProducer, Producers};
 use crate::shared::SharedState;
+use crate::shared::producer_memory::ProducerCharge;
 
 /// What a log shares with the other logs of its data directory.
 pub(crate) type Shared = SharedState<PartitionLog>;
@@ -156,6 +160,7 @@ struct State {
     /// When it got its first settings; `None` from its recovery until then.
     configured_at: Option<Instant>,
     segments: VecDeque<Segment>,
+    closed: ClosedSegments,
     log_start: Offset,
     /// The start as the journal has it: never ahead of the operations in front of it.
     journaled_start: Offset,
@@ -164,6 +169,7 @@ struct State {
     epochs: LeaderEpochs,
     epochs_dirty: bool,
     producers: Producers,
+    producer_charge: ProducerCharge,
     /// What they will be after the pending truncation.
     prepared_producers: Option<Box<RebuiltProducers>>,
     transactions: Transactions,
@@ -242,6 +248,7 @@ impl PartitionLog {
                 config,
                 configured_at: Some(shared.env.clock.now()),
                 segments: VecDeque::new(),
+                closed: ClosedSegments::default(),
                 log_start: Offset::ZERO,
                 journaled_start: Offset::ZERO,
                 durable_end: Offset::ZERO,
@@ -249,6 +256,7 @@ impl PartitionLog {
                 epochs: LeaderEpochs::default(),
                 epochs_dirty: false,
                 producers: Producers::default(),
+                producer_charge: shared.producer_memory.new_charge(),
                 prepared_producers: None,
                 snapshots: Snapshots::default(),
                 transactions: Transactions::default(),
@@ -424,10 +432,17 @@ impl PartitionLog {
         self.lock().epochs.entries().to_vec()
     }
 
-    /// Idempotent producers with state.
+    /// Idempotent producers with state. Appends do not wait while they are listed.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
-        self.lock().producers.describe()
+        let producers = self.lock().producers.clone();
+        producers.describe()
+    }
+
+    /// The producers with an open transaction.
+    #[must_use]
+    pub fn producers_in_transactions(&self) -> Vec<ActiveProducer> {
+        self.lock().producers.describe_open()
     }
 
     /// Whether the log has state for an idempotent producer.
@@ -439,11 +454,7 @@ impl PartitionLog {
     /// Bytes of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.lock()
-            .segments
-            .iter()
-            .map(|segment| segment.size)
-            .sum()
+        self.lock().size_bytes()
     }
 
     /// The segments, oldest first.
@@ -527,11 +538,12 @@ impl PartitionLog {
             Record::Reset { start } => self.apply_reset(&mut state, *start)?,
             Record::LogStart { start } => {
                 state.journaled_start = state.journaled_start.max(*start);
-                self.apply_log_start(&mut state, *start)?;
+                self.continue_deletion(&mut state, *start)?;
             }
             Record::State(journaled) => {
                 state.journaled_point = journaled.recovery_point;
                 state.journaled_covered = journaled.covered;
+                state.note_journaled_snapshot();
             }
             Record::Delete { .. } => self.apply_delete(&mut state)?,
             Record::Create { .. } => state.created = true,
@@ -607,10 +619,17 @@ impl State {
     }
 
     /// Whether a segment that ends where `next` begins lies wholly below the recovery point, as
-    /// it is and as a restart would find it.
+    /// it is and as a restart would find it, and below the producer snapshot that a restart would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
-        below(self.recovery_point.segment) && below(self.journaled_point.segment)
+        below(self.recovery_point.segment)
+            && below(self.journaled_point.segment)
+            && self.snapshots.covers(next)
+    }
+
+    /// Called after the number of producers may have changed.
+    fn charge_producers(&mut self) {
+        self.producer_charge.set(self.producers.len());
     }
 
     fn check_invariants(&self) {

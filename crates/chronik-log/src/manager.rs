@@ -7,6 +7,7 @@
 //! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
 //! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
+//! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
 //! - `remover`: files of what was deleted.
 //! - `callbacks`: what the tasks report to the server and request from it.
@@ -16,6 +17,7 @@ mod bypass;
 mod callbacks;
 mod checkpoint_files;
 mod cleaner;
+mod expiry;
 mod flush;
 mod housekeeper;
 mod integrity;
@@ -317,18 +319,6 @@ impl LogManager {
     #[must_use]
     pub fn upkeep(&self) -> MaintenanceOptions {
         self.shared.upkeep()
-    }
-
-    /// Expires the idle producers of all logs. The caller does so at intervals.
-    pub async fn expire_producers(&self) {
-        let mut needs_checkpoint = false;
-        for log in self.all() {
-            needs_checkpoint |= log.expire_producers();
-            tokio::task::coop::consume_budget().await;
-        }
-        if needs_checkpoint {
-            self.shared.housekeeper.request_checkpoint();
-        }
     }
 
     /// Compacts a partition's log now, however dirty it is; what it did, or `None` if nothing may

@@ -5,22 +5,29 @@
 //! producer without state may start at any sequence, as in Kafka: its state may have expired, or
 //! its topic may have been created again.
 //!
+//! The map is copy-on-write, so a copy costs nothing under the log's lock. Whatever reads all producers
+//! takes a copy, and reads it without the lock.
+//!
 //! - `verification`: the rules for transactional batches and markers. - `unstable`: the last stable
-//!   offset. - `snapshot`: the file format.
+//!   offset. - `snapshot`: the file format. - `last_batches`: what compaction keeps.
 
+mod last_batches;
 mod snapshot;
 mod unstable;
 mod verification;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TransactionResult};
 use chronik_variants::BrokenVariant;
+use imbl::OrdMap;
 
 use crate::batch::Header;
 use crate::error::AppendError;
 use crate::transactions::{AbortedTransaction, ControlRecord};
 
+pub(crate) use last_batches::LastBatches;
 pub(crate) use snapshot::{Snapshot, decode, encode, encoded_bytes_min, file_name};
 use unstable::{Ended, UnstableTransactions};
 pub use verification::{TransactionalWrite, VerificationGuard};
@@ -28,9 +35,8 @@ pub use verification::{TransactionalWrite, VerificationGuard};
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
 
-/// The last batch of each producer with state: its epoch, and the last offset of its data, or else
-/// of its last marker. If neither is known, every marker of that epoch counts as the last.
-pub(crate) type LastBatches = BTreeMap<ProducerId, (ProducerEpoch, Option<Offset>)>;
+/// The producers that one step of a check for expiry reads.
+const EXPIRY_STEP: usize = 8192;
 
 /// One remembered batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,15 +96,18 @@ pub(crate) enum Relation {
 /// The producers of one log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Producers {
-    by_id: BTreeMap<ProducerId, Producer>,
+    by_id: OrdMap<ProducerId, Arc<Producer>>,
     /// Its open transactions are exactly those of `by_id`.
     unstable: UnstableTransactions,
     /// Numbers the markers in memory, for verification guards.
     markers: u64,
     /// The number of the last marker whose producer's state is gone.
     last_forgotten_marker: u64,
-    /// No producer was last seen before this time, so that most checks for expiry read none.
+    /// No producer was last seen before this time, so that most checks for expiry read none. During a
+    /// check that holds only for those below `expiry_cursor`.
     seen_min: i64,
+    /// Where the unfinished check for expiry continues.
+    expiry_cursor: Option<ProducerId>,
 }
 
 impl Producers {
@@ -153,7 +162,7 @@ impl Producers {
                 current: known.epoch,
                 got: epoch,
             }),
-            known => Ok(known),
+            known => Ok(known.map(Arc::as_ref)),
         }
     }
 
@@ -170,7 +179,7 @@ impl Producers {
         now: i64,
     ) -> Option<AbortedTransaction> {
         let batch = header.producer?;
-        let known = self.by_id.entry(batch.id).or_insert_with(|| Producer {
+        let new = || Producer {
             epoch: batch.epoch,
             batches: VecDeque::new(),
             last_timestamp: header.max_timestamp,
@@ -180,7 +189,9 @@ impl Producers {
             last_marker: 0,
             guards_from: 0,
             last_marker_offset: None,
-        });
+        };
+        let entry = self.by_id.entry(batch.id);
+        let known = Arc::make_mut(entry.or_insert_with(|| Arc::new(new())));
         if known.epoch != batch.epoch {
             known.epoch = batch.epoch;
             known.batches.clear();
@@ -232,39 +243,64 @@ impl Producers {
 
     /// For a snapshot without times: no producer is silent before `time`.
     pub(crate) fn all_seen(&mut self, time: i64) {
-        for known in self.by_id.values_mut() {
-            known.seen = time;
-        }
+        self.update(|_| true, |known| known.seen = time);
         self.seen_min = time;
     }
 
     /// Corrects the times of a snapshot that lie in the future.
     pub(crate) fn limit_seen(&mut self, now: i64) {
-        for known in self.by_id.values_mut() {
-            known.seen = known.seen.min(now);
-        }
+        self.update(|known| known.seen > now, |known| known.seen = now);
         self.seen_min = self.seen_min.min(now);
     }
 
-    /// Forgets producers that have been silent since `oldest` and have no open transaction.
-    pub(crate) fn expire(&mut self, oldest: i64) {
-        if oldest <= self.seen_min {
-            return;
-        }
-        self.seen_min = i64::MAX;
-        self.by_id.retain(|_, known| {
-            let stays = known.txn_first_offset.is_some() || known.seen >= oldest;
-            if stays {
+    /// One step in removing the producers that have been silent since `oldest` and have no open
+    /// transaction. Returns whether the check is complete.
+    pub(crate) fn expire(&mut self, oldest: i64) -> bool {
+        let from = match self.expiry_cursor.take() {
+            Some(cursor) => cursor,
+            None if oldest <= self.seen_min => return true,
+            None => {
+                self.seen_min = i64::MAX;
+                ProducerId::new(i64::MIN)
+            }
+        };
+        let mut expired = Vec::new();
+        for (index, (id, known)) in self.by_id.range(from..).enumerate() {
+            if index == EXPIRY_STEP {
+                self.expiry_cursor = Some(*id);
+                break;
+            }
+            if known.txn_first_offset.is_some() || known.seen >= oldest {
                 self.seen_min = self.seen_min.min(known.seen);
             } else {
                 self.last_forgotten_marker = self.last_forgotten_marker.max(known.last_marker);
+                expired.push(*id);
             }
-            stays
-        });
+        }
+        for id in expired {
+            self.by_id.remove(&id);
+        }
+        self.expiry_cursor.is_none()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    fn get_mut(&mut self, id: ProducerId) -> Option<&mut Producer> {
+        self.by_id.get_mut(&id).map(Arc::make_mut)
+    }
+
+    /// Changes the producers for which `applies` holds.
+    fn update(&mut self, applies: impl Fn(&Producer) -> bool, change: impl Fn(&mut Producer)) {
+        let matching = self.by_id.iter().filter(|(_, known)| applies(known));
+        for id in matching.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.get_mut(id).into_iter().for_each(&change);
+        }
     }
 
     /// Takes the state of another history of the log, which invalidates every verification guard.
@@ -280,11 +316,11 @@ impl Producers {
     /// Takes the open transactions from a replay of the whole log. The rest stays where it may be
     /// newer, because retention and compaction have removed batches.
     pub(crate) fn adopt_transactions(&mut self, replayed: Self) {
-        for known in self.by_id.values_mut() {
-            known.txn_first_offset = None;
-        }
-        for (id, mut found) in replayed.by_id {
-            match self.by_id.get_mut(&id) {
+        let is_open = |known: &Producer| known.txn_first_offset.is_some();
+        self.update(is_open, |known| known.txn_first_offset = None);
+        for (id, found) in replayed.by_id {
+            let mut found = Arc::unwrap_or_clone(found);
+            match self.get_mut(id) {
                 Some(known) if known.epoch >= found.epoch => {
                     known.txn_first_offset = found.txn_first_offset;
                 }
@@ -292,7 +328,7 @@ impl Producers {
                 known => {
                     let numbers = known.map(|known| (known.last_marker, known.guards_from));
                     (found.last_marker, found.guards_from) = numbers.unwrap_or_default();
-                    self.by_id.insert(id, found);
+                    self.by_id.insert(id, Arc::new(found));
                 }
             }
         }
@@ -324,37 +360,42 @@ impl Producers {
     /// The last batch of each producer, which compaction keeps. Without a batch that has a sequence,
     /// as in `__consumer_offsets`, that is its last marker.
     pub(crate) fn last_batches(&self) -> LastBatches {
-        self.by_id
-            .iter()
-            .map(|(id, known)| (*id, (known.epoch, known.last_offset())))
-            .collect()
+        LastBatches::of(self)
     }
 
     /// The offset that [`Self::last_batches`] has for one producer.
     pub(crate) fn last_offset(&self, id: ProducerId) -> Option<Offset> {
-        self.by_id.get(&id)?.last_offset()
+        self.by_id.get(&id)?.last_offset().copied()
     }
 
     pub(crate) fn describe(&self) -> Vec<ActiveProducer> {
-        self.by_id
-            .iter()
-            .map(|(id, known)| ActiveProducer {
-                id: *id,
-                epoch: known.epoch,
-                last_sequence: known.batches.back().map(|mark| mark.last_sequence),
-                last_timestamp: Timestamp::from_millis(known.last_timestamp),
-                coordinator_epoch: (known.coordinator_epoch >= 0)
-                    .then_some(known.coordinator_epoch),
-                txn_first_offset: known.txn_first_offset,
-            })
+        let all = self.by_id.iter();
+        all.map(|(id, known)| known.describe(*id)).collect()
+    }
+
+    /// The producers with an open transaction, oldest transaction first.
+    pub(crate) fn describe_open(&self) -> Vec<ActiveProducer> {
+        let open = self.unstable.open();
+        open.filter_map(|(_, id)| Some(self.by_id.get(&id)?.describe(id)))
             .collect()
     }
 }
 
 impl Producer {
-    fn last_offset(&self) -> Option<Offset> {
-        let data = self.batches.back().map(|mark| mark.last_offset);
-        data.or(self.last_marker_offset)
+    fn last_offset(&self) -> Option<&Offset> {
+        let data = self.batches.back().map(|mark| &mark.last_offset);
+        data.or(self.last_marker_offset.as_ref())
+    }
+
+    fn describe(&self, id: ProducerId) -> ActiveProducer {
+        ActiveProducer {
+            id,
+            epoch: self.epoch,
+            last_sequence: self.batches.back().map(|mark| mark.last_sequence),
+            last_timestamp: Timestamp::from_millis(self.last_timestamp),
+            coordinator_epoch: (self.coordinator_epoch >= 0).then_some(self.coordinator_epoch),
+            txn_first_offset: self.txn_first_offset,
+        }
     }
 }
 
@@ -439,6 +480,23 @@ mod tests {
         let mut producers = Producers::default();
         producers.note(&header(0, i32::MAX - 1, 3, 0), None, 0);
         assert_eq!(append(&mut producers, &header(0, 1, 1, 3)), Relation::Next);
+    }
+
+    #[test]
+    fn expiry_reads_a_bounded_number_of_producers_per_step_and_leaves_a_copy_unchanged() {
+        let mut producers = Producers::default();
+        for id in 0..EXPIRY_STEP as i64 + 10 {
+            let mut header = header(0, 0, 1, id);
+            header.producer.as_mut().unwrap().id = ProducerId::new(id);
+            producers.note(&header, None, id % 2);
+        }
+        let copy = producers.clone();
+        assert!(!producers.expire(1));
+        assert_eq!(producers.len(), EXPIRY_STEP / 2 + 10);
+        assert!(producers.expire(1));
+        assert_eq!(producers.len(), EXPIRY_STEP / 2 + 5);
+        assert!(producers.expire(2) && producers.is_empty());
+        assert_eq!(copy.describe().len(), EXPIRY_STEP + 10);
     }
 
     #[test]

@@ -6,12 +6,14 @@
 //!
 //! - `descriptors`: the limit of open files. - `integrity`: corrupt logs and scrub requests.
 //! - `regions`: zero-copy reads in flight. - `bandwidth`: a rate limit for background I/O.
+//! - `producer_memory`: the memory of all producer state.
 
 pub(crate) mod bandwidth;
 mod cleaner;
 mod descriptors;
 mod housekeeper;
 mod integrity;
+pub(crate) mod producer_memory;
 pub(crate) mod regions;
 pub(crate) mod remover;
 
@@ -28,6 +30,7 @@ use cleaner::CleanerState;
 use descriptors::Descriptors;
 use housekeeper::HousekeeperState;
 use integrity::Integrity;
+use producer_memory::ProducerMemory;
 use remover::RemoverState;
 
 /// The state that one manager shares with its logs, which have the type `L`.
@@ -45,6 +48,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) codecs: CodecPool,
     pub(crate) descriptors: Descriptors,
     pub(crate) integrity: Integrity,
+    pub(crate) producer_memory: ProducerMemory,
     pub(crate) stats: Counters,
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
@@ -67,6 +71,7 @@ impl<L> SharedState<L> {
             ),
             descriptors: Descriptors::new(options.open_files_max),
             integrity: Integrity::default(),
+            producer_memory: ProducerMemory::default(),
             stats: Counters::default(),
             appended: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),

@@ -603,7 +603,7 @@ const GENERAL: &[Setting] = &[
         "producer.id.expiration.ms",
         "86400000",
         Kind::Int(1, i32::MAX as i64),
-        "Time without a write after which an idempotent producer's ID expires, in milliseconds.",
+        "Time without a write after which an idempotent producer's ID expires, in milliseconds; as little as one hour while producer state exceeds half of the memory budget.",
     ),
     plain(
         "min.insync.replicas",

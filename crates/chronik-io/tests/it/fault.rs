@@ -266,6 +266,7 @@ async fn counters_tell_what_was_asked_of_each_file_even_when_it_is_gone() {
     disk.sync_dir(Path::new("/")).await.unwrap();
     let seen = disk.counters("/journal");
     let expected = Counters {
+        bytes_read_ahead: 0,
         // The second one met the end of the file.
         reads: 2,
         bytes_read: 5,

@@ -62,6 +62,12 @@ pub struct JournalHole {
     pub frame: u64,
 }
 
+/// How far the kernel is asked to read ahead of the scan. Without that, a journal that has left the page
+/// cache costs one wait for the disk per block: 32,768 for the unused part of a file alone.
+const READ_AHEAD_BYTES: u64 = 4 << 20;
+/// Linux shortens a longer request to the device's read-ahead size, whose default this is.
+const READ_AHEAD_STEP: u64 = 128 << 10;
+
 /// A file's index and a byte position in it.
 type Spot = (usize, u64);
 
@@ -79,6 +85,8 @@ pub(crate) struct Scanned {
     pub(crate) next_frame: u64,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
+    /// Up to where reading ahead was requested.
+    read_ahead: Spot,
 }
 
 impl Scanned {
@@ -191,12 +199,25 @@ impl Scanned {
         Ok(next.map(|frame| ((at.0 + 1, FRAMES_AT), frame)))
     }
 
+    fn read_ahead(&mut self, (file, position): Spot) {
+        let journal = &self.live[file].1;
+        let end = journal.bytes.min(position + READ_AHEAD_BYTES);
+        if self.read_ahead.0 != file {
+            self.read_ahead = (file, 0);
+        }
+        while self.read_ahead.1 < end {
+            journal.file.will_need(self.read_ahead.1, READ_AHEAD_STEP);
+            self.read_ahead.1 += READ_AHEAD_STEP;
+        }
+    }
+
     /// A valid frame at a place, with a certain sequence or any.
     fn frame_at(
         &mut self,
         (file, position): (usize, u64),
         sequence: Option<u64>,
     ) -> Result<Option<(FrameHeader, Bytes)>, OpenError> {
+        self.read_ahead((file, position));
         let (header, journal) = &self.live[file];
         if position + FRAME_ALIGN > journal.bytes {
             return Ok(None);

@@ -298,6 +298,7 @@ impl PartitionLog {
         }
         let bytes = batches.len() as u64;
         self.note_recent(state, first.base_offset, bytes);
+        state.charge_producers();
         state.since_index_sync += bytes;
         state.snapshots.note_appended(bytes, now.as_millis());
         state.log_end = last.next_offset();
@@ -411,8 +412,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Begins a segment at `base`: the old one's indexes and the producers' state are written out
-    /// (page cache); syncing them is the housekeeper's.
+    /// Begins a segment at `base`: the old one's indexes and a small producer state are written to
+    /// the page cache. The housekeeper syncs them.
     pub(super) fn roll(
         &self,
         state: &mut State,
@@ -423,10 +424,7 @@ impl PartitionLog {
         if let Some(active) = state.segments.back_mut() {
             // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
             unless_out_of_space(active.finish(shared))?;
-            if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
-                state.note_snapshot(snapshot.2);
-                state.rolled_snapshot = Some(snapshot);
-            }
+            self.snapshot_for_roll(state)?;
             if state.class == Durability::QuorumMemory {
                 shared.housekeeper.request_checkpoint();
             }

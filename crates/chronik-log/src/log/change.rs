@@ -5,6 +5,7 @@
 //! sync. Dropping a returned future does not undo what was asked for.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_io::WaitCause;
 use chronik_io::task::{blocking, detached, spawn_owner};
@@ -18,6 +19,9 @@ use crate::error::{FileError, LogError};
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
 use crate::shared::remover::WaitsForDirectory;
+
+/// The most segments that one record of the journal deletes: all logs wait while its writer renames files.
+const DELETIONS_MAX: usize = 128;
 
 impl PartitionLog {
     /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
@@ -49,7 +53,7 @@ impl PartitionLog {
         let log = Arc::clone(&self);
         let prepared = blocking(move || log.prepare_producers(end)).await;
         let (sender, done) = oneshot::channel();
-        {
+        let replaced = {
             let mut state = self.lock();
             if state.gate != Gate::Busy {
                 return Err(LogError::NotFound);
@@ -59,16 +63,18 @@ impl PartitionLog {
             }
             state.pending = Some(state.assigned);
             state.prepared_producers = prepared;
-        }
+            self.copy_if_large(&state)
+        };
         drop(no_swap);
         done.await.map_err(|_| LogError::Closed)?;
+        release(replaced).await;
         Ok(end)
     }
 
     /// Removes everything; the log goes on at `start`. For a follower whose whole log lies
     /// outside its leader's.
     pub async fn reset(self: &Arc<Self>, start: Offset) -> Result<(), LogError> {
-        let done = {
+        let (done, replaced) = {
             let _no_swap = self.rewriting.lock().await;
             let mut state = self.lock();
             state.check_change()?;
@@ -78,9 +84,17 @@ impl PartitionLog {
                 return Err(LogError::Closed);
             }
             state.pending = Some(state.assigned);
-            done
+            (done, self.copy_if_large(&state))
         };
-        done.await.map_err(|_| LogError::Closed)
+        done.await.map_err(|_| LogError::Closed)?;
+        release(replaced).await;
+        Ok(())
+    }
+
+    /// Keeps the journal writer from having to free a large state that it replaces.
+    fn copy_if_large(&self, state: &State) -> Option<Producers> {
+        let is_large = self.has_large_producer_state(state);
+        is_large.then(|| state.producers.clone())
     }
 
     /// Moves the log's start (DeleteRecords, a leader's start on a follower), and says whether it
@@ -164,7 +178,7 @@ impl PartitionLog {
         }
         // Most of the work while appends go on, the rest behind the gate.
         if let Some(work) = self.begin_checkpoint(Scope::Everything)? {
-            sync(&self.shared, &[work]).await;
+            sync(&self.shared, &mut [work]).await;
         }
         {
             let mut state = self.lock();
@@ -173,14 +187,14 @@ impl PartitionLog {
         }
         let _refusing = self.shared.env.waiting_for(WaitCause::Checkpoint);
         let done = loop {
-            let work = match self.begin_checkpoint(Scope::Everything) {
+            let mut work = match self.begin_checkpoint(Scope::Everything) {
                 Ok(work) => work,
                 Err(error) => {
                     self.directory_is_free();
                     return Err(error.into());
                 }
             };
-            sync(&self.shared, work.as_slice()).await;
+            sync(&self.shared, work.as_mut_slice()).await;
             let mut state = self.lock();
             if state.gate != Gate::Busy {
                 return Err(LogError::NotFound);
@@ -345,9 +359,10 @@ impl PartitionLog {
         state.epochs.clear();
         state.epochs_dirty = true;
         state.producers.replace(Producers::default());
+        state.charge_producers();
         state.forget_aborted();
         state.snapshot_at = None;
-        state.snapshots.note_written(0);
+        state.snapshots.note_replaced(0);
         state.synced_snapshot = None;
         state.recent.clear();
         state.open_again();
@@ -359,14 +374,28 @@ impl PartitionLog {
         state: &mut State,
         start: Offset,
     ) -> Result<(), FileError> {
+        (self.delete_segments_below(state, start, usize::MAX)).map(drop)
+    }
+
+    /// Returns whether more than `count_max` could go.
+    fn delete_segments_below(
+        &self,
+        state: &mut State,
+        start: Offset,
+        count_max: usize,
+    ) -> Result<bool, FileError> {
         if state.swapping {
             // A compaction renames files; it calls again when it is done.
-            return Ok(());
+            return Ok(false);
         }
+        let count_before = state.segments.len();
         // Only segments wholly below the start and the recovery point, and never the active one.
         while let Some(next) = state.segments.get(1).map(|segment| segment.base) {
             if next > start.min(state.log_start) || !state.is_below_recovery_point(next) {
                 break;
+            }
+            if count_before - state.segments.len() == count_max {
+                return Ok(true);
             }
             if let Some(segment) = state.segments.pop_front() {
                 if segment.aborted.is_some() {
@@ -376,6 +405,21 @@ impl PartitionLog {
                 state.names_dirty = true;
                 state.generation += 1;
             }
+        }
+        Ok(false)
+    }
+
+    /// For the journal writer: deletes some segments, and queues another record for the rest.
+    pub(super) fn continue_deletion(
+        self: &Arc<Self>,
+        state: &mut State,
+        start: Offset,
+    ) -> Result<(), FileError> {
+        let has_more = self.delete_segments_below(state, start, DELETIONS_MAX)?;
+        // Behind a truncation or a reset the record could raise a start that was lowered.
+        if has_more && state.gate == Gate::Open && !self.shared.is_closing.load(Ordering::Relaxed) {
+            let start = start.min(state.log_start);
+            self.enqueue(state, Record::LogStart { start }, None);
         }
         Ok(())
     }
@@ -419,10 +463,13 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Unlinks a segment's files at once.
+    /// Unlinks a segment's files at once. A large one is only renamed, because freeing it takes long.
     pub(super) fn remove_segment(&self, mut segment: Segment) -> Result<(), FileError> {
         segment.dirty = false;
         segment.close_if_clean(&self.shared);
+        if segment.size > self.shared.options.delete_step_bytes {
+            self.delete_file_later(&super::segment::file_name(segment.base, ".log"))?;
+        }
         self.remove_segment_files(segment.base)
     }
 
@@ -441,6 +488,13 @@ impl PartitionLog {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(FileError::new("remove", &path, e)),
         }
+    }
+}
+
+/// Frees a producer state on the thread pool.
+async fn release(producers: Option<Producers>) {
+    if let Some(producers) = producers {
+        blocking(move || drop(producers)).await;
     }
 }
 

@@ -19,7 +19,7 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
-use super::snapshots::SnapshotPlan;
+use super::snapshots::{LargeSnapshot, SnapshotPlan};
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
 use crate::error::{FileError, unless_out_of_space};
@@ -49,6 +49,8 @@ pub(crate) struct CheckpointWork {
     rename: Option<(PathBuf, PathBuf)>,
     /// The offset of the newest producer snapshot among the files.
     snapshot: Option<Offset>,
+    /// One that is still to be written.
+    large_snapshot: Option<LargeSnapshot>,
     point: RecoveryPoint,
     covered: u64,
     log_start: Offset,
@@ -68,8 +70,9 @@ impl CheckpointWork {
 
 /// Syncs what was taken, the files of all logs together. A failure ends the process, unless it is
 /// that a log was deleted meanwhile and its directory has another name now.
-pub(crate) async fn sync(shared: &Shared, works: &[CheckpointWork]) {
-    let disk = &shared.env.disk;
+pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
+    write_large_snapshots(shared, works).await;
+    let (disk, works) = (&shared.env.disk, &*works);
     let taken = || works.iter().flat_map(|work| &work.files);
     let first = taken().next().map(|(path, ..)| path);
     let Some(first) = first.or_else(|| works.iter().find_map(|work| work.dir.as_ref())) else {
@@ -122,6 +125,20 @@ pub(crate) async fn sync(shared: &Shared, works: &[CheckpointWork]) {
     }
 }
 
+async fn write_large_snapshots(shared: &Shared, works: &mut [CheckpointWork]) {
+    for work in works {
+        let Some(snapshot) = work.large_snapshot.take() else {
+            continue;
+        };
+        match work.log.write_large_snapshot(snapshot).await {
+            Ok(taken_at) => work.snapshot = taken_at.or(work.snapshot),
+            // The process is short of file descriptors.
+            Err(error) if error.is_full() => shared.housekeeper.put_off(),
+            Err(error) => fatal(shared, error).await,
+        }
+    }
+}
+
 async fn fatal(shared: &Shared, error: FileError) -> ! {
     let exit = &shared.env.exit;
     exit.fatal(ExitCode::Storage, &error.to_string()).await
@@ -168,24 +185,31 @@ impl PartitionLog {
         let shared = &*self.shared;
         let disk = &*shared.env.disk;
         let everything = scope == Scope::Everything;
-        let with_active = everything || state.class == Durability::QuorumFsync;
-        let plan = match with_active {
-            true => self.plan_snapshot(state, scope),
-            false => SnapshotPlan::Skip,
-        };
+        let plan = self.plan_snapshot(state, scope);
+        let is_snapshot_due = matches!(plan, SnapshotPlan::Write | SnapshotPlan::WriteLarge);
+        let with_active = everything || is_snapshot_due || state.class == Durability::QuorumFsync;
         let with_indexes = with_active
             && (everything
-                || plan == SnapshotPlan::Write
+                || is_snapshot_due
                 || state.since_index_sync >= shared.options.index_sync_bytes);
-        let (mut files, mut rename) = (Vec::new(), None);
+        let (mut files, mut rename, mut large_snapshot) = (Vec::new(), None, None);
+        let is_written = state.snapshot_at == Some(state.log_end);
+        // One that a start has found is synced again before closed segments may go.
         let wants_snapshot = with_indexes
             && plan != SnapshotPlan::Skip
-            && state.snapshot_at != Some(state.log_end)
+            && (!is_written || (is_snapshot_due && state.lacks_roll_snapshot()))
             && !state.segments.is_empty();
-        if wants_snapshot {
+        if wants_snapshot && plan == SnapshotPlan::WriteLarge && !is_written {
+            large_snapshot = unless_out_of_space(self.copy_snapshot(state))?;
+        } else if wants_snapshot {
             files.extend(unless_out_of_space(self.write_snapshot(state))?);
         }
         let take_snapshot = !files.is_empty();
+        let lacks_space = wants_snapshot && !take_snapshot && large_snapshot.is_none();
+        if lacks_space {
+            // Deletion frees space, so it cannot wait for a snapshot that needs some.
+            state.snapshots.cover(state.log_end);
+        }
         files.extend(state.rolled_snapshot.clone());
         let wants_epochs = state.epochs_dirty && state.dir_made;
         if wants_epochs && let Some(written) = self.write_epochs(state)? {
@@ -193,16 +217,17 @@ impl PartitionLog {
             files.push(written);
         }
         let take_epochs = rename.is_some();
-        let mut is_partial = wants_snapshot != take_snapshot || wants_epochs != take_epochs;
-        let take_names = (state.names_dirty || wants_epochs) && state.dir_made;
+        let mut is_partial = lacks_space || wants_epochs != take_epochs;
+        let has_new_names = wants_epochs || wants_snapshot;
+        let take_names = (state.names_dirty || has_new_names) && state.dir_made;
         if take_names {
             let path = self.dir.join(OWNER_FILE);
             // Recovery on a full disk may have been unable to create it.
             let file = open_if_there(disk, &path, OpenMode::ReadWrite)?;
             files.extend(file.map(|file| (path, file, 0)));
         }
-        let count = state.segments.len();
-        for (at, segment) in state.segments.iter_mut().enumerate() {
+        let (first, count) = (state.first_unsynced_segment(), state.segments.len());
+        for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
             let is_active = at + 1 == count;
             if with_indexes || !is_active {
                 is_partial |= unless_out_of_space(segment.flush_indexes(shared))?.is_none();
@@ -230,7 +255,7 @@ impl PartitionLog {
             }
         }
         // Nothing fails from here on.
-        for (at, segment) in state.segments.iter_mut().enumerate() {
+        for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
             let is_active = at + 1 == count;
             segment.dirty &= is_active && !with_active;
             let cut = segment.offsets.must_be_synced() || segment.times.must_be_synced();
@@ -277,6 +302,7 @@ impl PartitionLog {
             dir: take_names.then(|| self.dir.clone()),
             rename,
             snapshot,
+            large_snapshot,
             point,
             covered: state.pending.map_or(state.assigned, |pending| pending - 1),
             log_start: state.log_start,
@@ -339,10 +365,12 @@ impl PartitionLog {
             state.uncovered.pop_front();
         }
         let oldest = state.uncovered.front().map(|first| first.0);
+        let first = state.first_unsynced_segment();
         let clean = oldest.is_none()
             && !(state.names_dirty && state.dir_made)
-            && state.segments.iter().all(|segment| !segment.dirty)
+            && state.segments.range(first..).all(|segment| !segment.dirty)
             && !state.is_checkpoint_partial
+            && !state.compaction_awaits_snapshot()
             && state.assigned == covered;
         if clean || state.gate == Gate::Deleted {
             state.listed_dirty = false;

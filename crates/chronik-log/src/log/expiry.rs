@@ -18,21 +18,22 @@ const DELAY_FRACTION: i64 = 8;
 const GRACE_MS_MAX: i64 = 120_000;
 
 impl PartitionLog {
-    /// Expires producers, and returns whether a checkpoint is needed to store the result.
-    pub(crate) fn expire_producers(self: &Arc<Self>) -> bool {
+    /// One step of expiry, which holds the lock briefly. Returns whether it was the last.
+    pub(crate) fn expire_producers(self: &Arc<Self>, expiration_ms: u64) -> bool {
         let mut state = self.lock();
         if state.gate != Gate::Open {
-            return false;
+            return true;
         }
         let was_large = self.has_large_producer_state(&state);
-        self.drop_expired_producers(&mut state);
-        if state.class != Durability::QuorumFsync {
-            // Only its rolls and a stop write snapshots, and recovery keeps the times of its files.
+        if !self.drop_expired_producers(&mut state, expiration_ms) {
             return false;
         }
-        let (now, expiration) = self.now_and_expiration();
+        // Only rolls and a stop write the snapshots of other logs, and recovery keeps their files' times.
+        let is_journaled = state.class == Durability::QuorumFsync;
+        let (now, expiration) = self.now_and_expiration(self.configured_expiration_ms());
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
         let needs_checkpoint = match state.producers.is_empty() {
+            _ if !is_journaled => false,
             // Every start would load the expired producers again.
             true if was_large => {
                 state.require_empty_snapshot();
@@ -42,25 +43,34 @@ impl PartitionLog {
             // Recovery writes journaled appends again, which makes them look new.
             false => state.snapshots.require_if_older(oldest),
         };
-        if needs_checkpoint {
+        if needs_checkpoint || state.compaction_awaits_snapshot() {
             self.list_dirty(&mut state);
+            self.shared.housekeeper.request_checkpoint();
         }
-        needs_checkpoint
+        true
     }
 
-    pub(super) fn drop_expired_producers(&self, state: &mut State) {
-        let (now, expiration) = self.now_and_expiration();
+    /// Returns whether every producer was checked.
+    pub(super) fn drop_expired_producers(&self, state: &mut State, expiration_ms: u64) -> bool {
+        let (now, expiration) = self.now_and_expiration(expiration_ms);
         let grace = (expiration / DELAY_FRACTION).min(GRACE_MS_MAX);
         let grace = Duration::from_millis(grace.unsigned_abs());
         let since = state.configured_at;
-        if since.is_some_and(|since| self.shared.env.clock.now().since(since) >= grace) {
-            state.producers.expire(now.saturating_sub(expiration));
+        if since.is_none_or(|since| self.shared.env.clock.now().since(since) < grace) {
+            return true;
         }
+        let is_complete = state.producers.expire(now.saturating_sub(expiration));
+        state.charge_producers();
+        is_complete
+    }
+
+    pub(super) fn configured_expiration_ms(&self) -> u64 {
+        self.shared.upkeep().producer_expiration_ms
     }
 
     /// Both in ms. While the clock is not trusted the time is 0, at which nothing is old.
-    fn now_and_expiration(&self) -> (i64, i64) {
-        let expiration = i64::try_from(self.shared.upkeep().producer_expiration_ms);
+    fn now_and_expiration(&self, expiration_ms: u64) -> (i64, i64) {
+        let expiration = i64::try_from(expiration_ms);
         let now = self.shared.env.clock.trusted_wall().unwrap_or_default();
         (now.as_millis(), expiration.unwrap_or(i64::MAX))
     }

@@ -20,7 +20,7 @@ use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 use chronik_variants::BrokenVariant;
 
-pub(super) use producers::RebuiltProducers;
+pub(super) use producers::{RebuiltProducers, Versions};
 
 use super::append::DirOwner;
 use super::read::region::LENT_TAIL_BYTES_MIN;

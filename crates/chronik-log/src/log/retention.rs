@@ -2,12 +2,13 @@
 //! every policy what lies below the log's start.
 //!
 //! Oldest segments first, stopping at the first that stays; never beyond `upto` (the high
-//! watermark) nor the recovery point. The active segment is closed once all before it go and it
+//! watermark), the recovery point or the producer snapshot. The active segment is closed once all before it go and it
 //! has to go too, and goes itself after the next checkpoint. The new start is durable in the
 //! journal before a file is touched.
 
 use std::sync::Arc;
 
+use chronik_io::task::blocking;
 use chronik_types::{Offset, Timestamp};
 
 use super::segment::Segment;
@@ -58,7 +59,10 @@ impl PartitionLog {
             if expired.with_active {
                 let end = state.log_end;
                 match self.roll(&mut state, end, now) {
-                    Ok(()) => retained.wants_checkpoint = true,
+                    Ok(()) => {
+                        state.snapshots.require_to_cover(end);
+                        retained.wants_checkpoint = true;
+                    }
                     // A full disk is no reason to keep what needs no room to go.
                     Err(error) if expired.count > 0 => {
                         tracing::warn!(event = "segment_not_closed", log = self.dir_name, %error, "cannot roll the active segment; retrying later");
@@ -76,6 +80,8 @@ impl PartitionLog {
             (retained, self.move_log_start(&mut state, start)?)
         };
         done.await.map_err(|_| LogError::Closed)?;
+        let log = Arc::clone(self);
+        blocking(move || log.remove_snapshots_of_deleted_segments()).await?;
         Ok(retained)
     }
 
@@ -102,14 +108,14 @@ impl PartitionLog {
     /// themselves.
     #[must_use]
     pub fn next_deletion(&self) -> Option<NextDeletion> {
-        let state = self.lock();
+        let mut state = self.lock();
+        let total = state.size_bytes();
         let config = &state.config;
         let oldest = state.segments.front().filter(|oldest| oldest.size > 0)?;
         let age_max = config
             .retention_ms
             .and_then(|most| i64::try_from(most).ok());
         let due = age_max.map(|most| Timestamp::from_millis(newest(oldest).saturating_add(most)));
-        let total: u64 = state.segments.iter().map(|segment| segment.size).sum();
         let after_bytes = config
             .retention_bytes
             .map(|most| most.saturating_add(oldest.size).saturating_sub(total));
@@ -147,8 +153,9 @@ fn newest(segment: &Segment) -> i64 {
 }
 
 impl State {
-    fn expired(&self, now: Timestamp, upto: Offset) -> Expired {
-        let mut total: u64 = self.segments.iter().map(|segment| segment.size).sum();
+    /// Requires the producer snapshot that the next segment waits for, if it does.
+    fn expired(&mut self, now: Timestamp, upto: Offset) -> Expired {
+        let mut total = self.size_bytes();
         let mut expired = Expired::default();
         let by_policy = self.config.cleanup_delete;
         for (at, segment) in self.segments.iter().enumerate() {
@@ -173,6 +180,7 @@ impl State {
                 break;
             };
             if !self.is_below_recovery_point(next) {
+                self.snapshots.require_to_cover(next);
                 expired.wants_checkpoint = true;
                 break;
             }

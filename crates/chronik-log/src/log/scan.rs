@@ -67,8 +67,11 @@ impl SegmentScan {
         mut visit: impl FnMut(&Header, &[u8]) -> bool,
     ) -> Result<u64, FileError> {
         const BLOCK: usize = 4096;
+        const READ_MAX: usize = 256 << 10;
         let (mut bytes, mut read_at) = (Bytes::new(), position);
         let mut want = BLOCK;
+        // Bytes read without a gap. Small batches would otherwise cost a wait for the disk per block.
+        let mut contiguous = 0;
         while position < self.size {
             let at = usize::try_from(position - read_at).unwrap_or(usize::MAX);
             let rest = bytes.get(at..).unwrap_or_default();
@@ -91,7 +94,9 @@ impl SegmentScan {
                 (None, None) if at == 0 && !rest.is_empty() => return Ok(position),
                 (None, None) => {}
             }
-            bytes = self.read(position, want)?;
+            let is_contiguous = at <= bytes.len() + BLOCK;
+            contiguous = if is_contiguous { contiguous + at } else { 0 };
+            bytes = self.read(position, want.max((contiguous / 8).min(READ_MAX)))?;
             read_at = position;
             if bytes.is_empty() {
                 return Ok(position);

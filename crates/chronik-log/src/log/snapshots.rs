@@ -1,18 +1,26 @@
 //! When a log writes producer snapshots, and which of them it keeps. Keeps I7.
 //!
-//! Each roll writes one, and it stays with its segment, so a truncation replays about one segment.
-//! Checkpoints write others to shorten recovery, of which only the newest two stay. A small one goes
-//! with the indexes. A large one waits until [`AMORTIZATION`] times its size was appended, and is left
-//! to the housekeeper, so that acknowledgements wait only for the sync of those of rolls.
+//! A small state is written under the log's lock: at each roll, and with the indexes at checkpoints. A
+//! large one is written only by the housekeeper's checkpoints, without the lock (`large`), and only
+//! once [`AMORTIZATION`] times its size was appended. No acknowledgement waits for it. Instead, a closed
+//! segment is neither deleted nor compacted before a snapshot has its producers.
+//!
+//! The first snapshot of each segment stays with it, so a truncation replays about one segment. Of the
+//! others, only the newest two stay.
 
+mod large;
+
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use chronik_io::fs::OpenMode;
-use chronik_types::Offset;
+use chronik_types::{Durability, Offset};
+
+pub(super) use large::LargeSnapshot;
 
 use super::checkpoint::Scope;
 use super::{Gate, PartitionLog, State, Written};
-use crate::error::FileError;
+use crate::error::{FileError, unless_out_of_space};
 use crate::index::open_if_there;
 use crate::producers;
 
@@ -34,6 +42,13 @@ pub(super) struct Snapshots {
     is_required: bool,
     /// Those below may have wrong transactions, and do not stay with their segments.
     pub(super) outdated_below: Offset,
+    /// Set once a roll has written no snapshot. A restart finds one at this offset or later, unless the
+    /// disk was too full for it.
+    covered_upto: Option<Offset>,
+    /// The files that pruning has not decided on. `None` until the directory was listed.
+    undecided: Option<BTreeSet<Offset>>,
+    /// The newest one that pruning has left with its segment.
+    last_kept: Option<Offset>,
 }
 
 impl Snapshots {
@@ -51,11 +66,27 @@ impl Snapshots {
         is_old
     }
 
-    /// The newest snapshot has this size, and nothing follows it.
-    pub(super) fn note_written(&mut self, size: u64) {
+    /// Whether the batches below `end` are no longer needed for the producer state.
+    pub(super) fn covers(&self, end: Offset) -> bool {
+        self.covered_upto.is_none_or(|upto| end <= upto)
+    }
+
+    /// Requires a snapshot unless one covers the batches below `end`.
+    pub(super) fn require_to_cover(&mut self, end: Offset) {
+        self.is_required |= !self.covers(end);
+    }
+
+    /// The batches below `end` may go.
+    pub(super) fn cover(&mut self, end: Offset) {
+        self.covered_upto = self.covered_upto.map(|upto| upto.max(end));
+    }
+
+    /// A start, a truncation or a reset has left a newest snapshot of this size.
+    pub(super) fn note_replaced(&mut self, size: u64) {
         *self = Self {
             size,
             outdated_below: self.outdated_below,
+            covered_upto: self.covered_upto.map(|_| Offset::ZERO),
             ..Self::default()
         };
     }
@@ -63,6 +94,13 @@ impl Snapshots {
     /// The transactions of the log, which ends at `end`, were derived again.
     pub(super) fn note_outdated(&mut self, end: Offset) {
         (self.is_required, self.outdated_below) = (true, end);
+        (self.undecided, self.last_kept) = (None, None);
+    }
+
+    fn note_file(&mut self, taken_at: Offset) {
+        if let Some(undecided) = &mut self.undecided {
+            undecided.insert(taken_at);
+        }
     }
 }
 
@@ -71,6 +109,8 @@ impl Snapshots {
 pub(super) enum SnapshotPlan {
     /// Yes, and the indexes too.
     Write,
+    /// The same, but without the log's lock.
+    WriteLarge,
     /// If it writes the indexes.
     WithIndexes,
     Skip,
@@ -79,19 +119,49 @@ pub(super) enum SnapshotPlan {
 impl PartitionLog {
     /// Decides for a checkpoint. Requests another checkpoint for a snapshot that this one must leave out.
     pub(super) fn plan_snapshot(&self, state: &State, scope: Scope) -> SnapshotPlan {
+        // A snapshot of a `quorum-memory` log costs a sync of its active segment.
+        let is_synced = scope == Scope::Everything || state.class == Durability::QuorumFsync;
+        if !is_synced && !state.lacks_roll_snapshot() {
+            return SnapshotPlan::Skip;
+        }
         let (size, interval) = (state.snapshot_size(), self.shared.options.index_sync_bytes);
         let is_large = self.is_large_snapshot(size);
         let is_amortized = state.snapshots.appended_bytes / AMORTIZATION >= size.max(interval);
         let is_closing = self.shared.is_closing.load(Ordering::Relaxed);
-        let is_due = state.snapshots.is_required || (is_large && (is_amortized || is_closing));
+        let is_due = state.snapshots.is_required
+            || state.compaction_awaits_snapshot()
+            || (is_large && (is_amortized || is_closing));
         match (is_due, is_large) {
             (true, true) if scope == Scope::Commit => {
                 self.shared.housekeeper.request_checkpoint();
                 SnapshotPlan::Skip
             }
-            (true, _) => SnapshotPlan::Write,
-            (false, true) => SnapshotPlan::Skip,
-            (false, false) => SnapshotPlan::WithIndexes,
+            (true, true) => SnapshotPlan::WriteLarge,
+            (true, false) => SnapshotPlan::Write,
+            (false, false) if is_synced => SnapshotPlan::WithIndexes,
+            (false, _) => SnapshotPlan::Skip,
+        }
+    }
+
+    /// Called when the active segment is closed.
+    pub(super) fn snapshot_for_roll(&self, state: &mut State) -> Result<(), FileError> {
+        if self.is_large_snapshot(state.snapshot_size()) {
+            let base = state.segments.back().map(|closed| closed.base);
+            state.snapshots.covered_upto = state.snapshots.covered_upto.or(base);
+            if state.config.cleanup_compact {
+                self.shared.housekeeper.request_checkpoint();
+            }
+        } else if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
+            state.note_snapshot(snapshot.2);
+            state.rolled_snapshot = Some(snapshot);
+        }
+        Ok(())
+    }
+
+    /// Called after the producer state was rebuilt, because earlier rolls may have written no snapshot.
+    pub(super) fn limit_deletion_to_snapshot(&self, state: &mut State) {
+        if state.snapshots.covered_upto.is_some() || self.is_large_snapshot(state.snapshot_size()) {
+            state.snapshots.covered_upto = Some(state.synced_snapshot.unwrap_or(Offset::ZERO));
         }
     }
 
@@ -114,7 +184,7 @@ impl PartitionLog {
             // It may be synced, and would be no more if it were written again.
             return Ok((path, file, 0));
         }
-        self.drop_expired_producers(state);
+        self.drop_expired_producers(state, self.configured_expiration_ms());
         let indexes = self.flush_transaction_indexes(state)?;
         let now = self.shared.env.clock.wall().as_millis();
         let bytes = producers::encode(
@@ -124,35 +194,61 @@ impl PartitionLog {
             now,
         );
         let written = self.write_whole(&producers::file_name(end), bytes)?;
-        // The newest that is synced stays: should a crash tear those after it, it is used.
-        // Recovery keeps none beyond the point that it finds in the journal.
-        if state.journaled_point == state.recovery_point
-            && let Some(synced) = state.synced_snapshot.take()
-        {
-            self.prune_snapshots(state, synced)?;
-        }
+        state.snapshots.note_file(end);
+        self.prune_snapshots(state)?;
         state.names_dirty = true;
         Ok(written)
     }
 
-    /// Removes the snapshots below an offset, except for those at the base offsets of segments. Of these
-    /// it keeps one per size of a snapshot, so that they take no more space than the log does.
-    fn prune_snapshots(&self, state: &State, below: Offset) -> Result<(), FileError> {
-        let [mut unused] = self.list_offsets([".snapshot"])?;
-        let mut since_kept = u64::MAX;
-        for segment in &state.segments {
-            if since_kept >= state.snapshot_size()
-                && segment.base >= state.snapshots.outdated_below
-                && unused.remove(&segment.base)
-            {
-                since_kept = 0;
+    /// Removes the snapshots below the newest synced one, except for those that stay with a segment.
+    fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
+        // The newest that is synced stays: should a crash tear those after it, it is used.
+        // Recovery keeps none beyond the point that it finds in the journal.
+        let is_journaled = state.journaled_point == state.recovery_point;
+        let Some(synced) = state.synced_snapshot.take_if(|_| is_journaled) else {
+            return Ok(());
+        };
+        let mut older = match state.snapshots.undecided.take() {
+            Some(undecided) => undecided,
+            None => {
+                state.snapshots.last_kept = None;
+                let [listed] = self.list_offsets([".snapshot"])?;
+                listed
             }
-            since_kept = since_kept.saturating_add(segment.size);
+        };
+        let newer = older.split_off(&synced);
+        for taken_at in older {
+            if state.stays_with_segment(taken_at) {
+                state.snapshots.last_kept = Some(taken_at);
+            } else {
+                self.remove_snapshot(state, taken_at)?;
+            }
         }
-        for taken_at in unused.range(..below) {
-            self.remove_if_there(&producers::file_name(*taken_at))?;
-        }
+        state.snapshots.undecided = Some(newer);
         Ok(())
+    }
+
+    fn remove_snapshot(&self, state: &State, taken_at: Offset) -> Result<(), FileError> {
+        let name = producers::file_name(taken_at);
+        match state.snapshot_size() > self.shared.options.delete_step_bytes {
+            true => self.delete_file_later(&name),
+            false => self.remove_if_there(&name),
+        }
+    }
+
+    /// Removes the snapshots of deleted segments that were not taken at a segment's base offset.
+    pub(super) fn remove_snapshots_of_deleted_segments(&self) -> Result<(), FileError> {
+        if self.lock().snapshots.covered_upto.is_none() {
+            return Ok(());
+        }
+        let [snapshots] = self.list_offsets([".snapshot"])?;
+        let state = self.lock();
+        // A directory of this name may already be another topic's.
+        let Some(first) = state.segments.front().filter(|_| state.gate == Gate::Open) else {
+            return Ok(());
+        };
+        let mut unusable = snapshots.range(..first.base);
+        unusable.try_for_each(|taken_at| self.remove_snapshot(&state, *taken_at))
     }
 
     /// Called before a compaction rewrites the log below `upto`. It may remove the markers of transactions
@@ -183,8 +279,50 @@ impl State {
     /// The snapshot at the log end is in the page cache. `size` is 0 if it was there already.
     pub(super) fn note_snapshot(&mut self, size: u64) {
         self.snapshot_at = Some(self.log_end);
-        let size = if size > 0 { size } else { self.snapshots.size };
-        self.snapshots.note_written(size);
+        let snapshots = &mut self.snapshots;
+        snapshots.size = if size > 0 { size } else { snapshots.size };
+        (snapshots.appended_bytes, snapshots.first_append) = (0, None);
+        snapshots.is_required = false;
+    }
+
+    /// The journal has a new recovery point, up to which a restart uses the synced snapshots.
+    pub(super) fn note_journaled_snapshot(&mut self) {
+        let usable = self.journaled_point.offset;
+        if let Some(synced) = self.synced_snapshot.filter(|at| *at <= usable) {
+            self.snapshots.cover(synced);
+        }
+    }
+
+    /// Whether a compacted log has a closed segment that waits for a snapshot.
+    pub(super) fn compaction_awaits_snapshot(&self) -> bool {
+        self.config.cleanup_compact && self.lacks_roll_snapshot()
+    }
+
+    /// Whether a closed segment has producers that no durable snapshot has.
+    pub(super) fn lacks_roll_snapshot(&self) -> bool {
+        let active = self.segments.back();
+        active.is_some_and(|active| !self.snapshots.covers(active.base))
+    }
+
+    /// Whether a snapshot is the first of its segment. Where snapshots are larger than segments only
+    /// every few stay, so that they take no more space than the log does.
+    fn stays_with_segment(&self, taken_at: Offset) -> bool {
+        let Some(at) = self.segment_of(taken_at) else {
+            return false;
+        };
+        // A log that starts at 0 is replayed from there without one.
+        if self.segments[at].base == Offset::ZERO || taken_at < self.snapshots.outdated_below {
+            return false;
+        }
+        let last_kept = self.snapshots.last_kept;
+        let Some(previous) = last_kept.and_then(|kept| self.segment_of(kept)) else {
+            return true;
+        };
+        let mut bytes = 0;
+        self.segments.range(previous.min(at)..at).any(|segment| {
+            bytes += segment.size;
+            bytes >= self.snapshot_size()
+        })
     }
 
     /// Has the next checkpoint write a snapshot even over the one at the log end. Only for a log without

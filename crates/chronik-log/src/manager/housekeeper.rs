@@ -210,7 +210,7 @@ async fn checkpoint_some(
         tracing::warn!(event = "checkpoint_put_off", log, %error, "checkpoint failed; retrying later");
         shared.housekeeper.put_off();
     }
-    sync(shared, &works).await;
+    sync(shared, &mut works).await;
     let mut waits = Vec::with_capacity(works.len());
     for work in &works {
         let log = &work.log;

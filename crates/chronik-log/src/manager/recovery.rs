@@ -14,6 +14,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_io::MOVE_ASIDE;
+use chronik_io::sync::Mutex;
+use chronik_io::task::map_in_parallel;
 use chronik_types::TopicName;
 
 use super::{Progress, RecoveryReport, housekeeper};
@@ -49,6 +51,8 @@ pub(super) async fn recover(
     disk.create_dir_all(&journal)
         .map_err(|e| FileError::new("create", &journal, e))?;
     progress.begin("checking for interrupted compactions");
+    let own = Arc::clone(shared);
+    chronik_io::task::blocking(move || list_directories(&own)).await;
     finish_swaps(shared).await?;
     let replayed = {
         let (shared, progress) = (Arc::clone(shared), Arc::clone(&progress));
@@ -80,22 +84,19 @@ pub(super) async fn recover(
     let sync = |path: &std::path::Path, e| FileError::new("sync", path, e);
     let path = recovered.position.file.path.clone();
     let file = Arc::clone(&recovered.position.file.file);
-    file.sync().await.map_err(|e| sync(&path, e))?;
-    disk.sync_dir(&journal)
-        .await
-        .map_err(|e| sync(&journal, e))?;
+    // Syncs that do not depend on each other wait for a busy disk together.
+    let (contents, name) = (file.sync(), disk.sync_dir(&journal));
+    contents.await.map_err(|e| sync(&path, e))?;
+    name.await.map_err(|e| sync(&journal, e))?;
     file.commit(vec![header.encode()], 0)
         .await
         .map_err(|e| sync(&path, e))?;
     // From here on the new file is the journal.
     let free = retire(shared, old)?;
-    disk.sync_dir(&journal)
-        .await
-        .map_err(|e| sync(&journal, e))?;
     remove_clean_mark(shared)?;
-    disk.sync_dir(&shared.layout.root)
-        .await
-        .map_err(|e| sync(&shared.layout.root, e))?;
+    let (retired, unmarked) = (disk.sync_dir(&journal), disk.sync_dir(&shared.layout.root));
+    retired.await.map_err(|e| sync(&journal, e))?;
+    unmarked.await.map_err(|e| sync(&shared.layout.root, e))?;
     shared
         .journal
         .files
@@ -110,6 +111,18 @@ pub(super) async fn recover(
     Ok(recovered)
 }
 
+/// Brings the directories of all partitions into the kernel's cache, several at a time. The steps that
+/// use them list them one by one, and report the errors.
+fn list_directories(shared: &Shared) {
+    let threads = shared.options.recovery_threads;
+    if threads > 1
+        && let Ok(names) = strays(shared, &[])
+    {
+        let list = |name: &String| shared.env.disk.list(&shared.layout.partition(name));
+        let _ = map_in_parallel(&names, threads, |name| list(name).map(drop));
+    }
+}
+
 /// Syncs what was redone, so that the logs' states cover all operations.
 async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), FileError> {
     for logs in housekeeper::in_parts(shared, logs) {
@@ -117,7 +130,7 @@ async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), F
         for log in logs {
             works.extend(log.begin_recovery_checkpoint()?);
         }
-        crate::log::sync(shared, &works).await;
+        crate::log::sync(shared, &mut works).await;
         for work in &works {
             work.log.finish_recovery_checkpoint(work);
             if work.is_partial {
@@ -198,12 +211,10 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         at: FRAMES_AT,
         frame_sequence: scanned.next_frame,
     };
-    let mut fresh = Fresh::new(shared, position, keeps_operations);
+    let fresh = Mutex::new(Fresh::new(shared, position, keeps_operations));
 
-    let mut recovered_logs = Vec::new();
-    let mut offline = Vec::new();
-    let mut appends_redone = 0;
-    for (id, found, loss) in &found {
+    let threads = shared.options.recovery_threads;
+    let outcomes = map_in_parallel(&found, threads, |(id, found, loss)| {
         let key = PartitionKey {
             topic: found.state.name.clone(),
             topic_id: id.topic_id,
@@ -212,28 +223,37 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         progress.begin(format!("partition {}", key.topic_partition()));
         let outcome = match loss {
             Some(loss) => Err(Failed::Lost(loss.clone())),
-            None => recover_log(shared, &key, found, &scanned, &mut fresh, *id),
+            None => recover_log(shared, &key, found, &scanned, &fresh, *id),
         };
+        progress.logs_done.fetch_add(1, Ordering::Relaxed);
+        match outcome {
+            Ok(log) => Ok(Ok(Arc::new(log))),
+            Err(Failed::Lost(loss)) => Ok(Err((key, loss))),
+            Err(Failed::File(error)) => Err(error),
+        }
+    })?;
+    let mut recovered_logs = Vec::new();
+    let mut offline = Vec::new();
+    let mut appends_redone = 0;
+    for (outcome, (id, found, _)) in outcomes.into_iter().zip(&found) {
         let log = match outcome {
             Ok(log) => {
                 appends_redone += found.appends.len() as u64;
                 log
             }
-            Err(Failed::File(error)) => return Err(error.into()),
-            Err(Failed::Lost(loss)) => {
+            Err((key, loss)) => {
                 let state = State {
                     offline: true,
                     ..found.state.clone()
                 };
                 offline.push((key.clone(), loss));
-                PartitionLog::offline(Arc::clone(shared), key, &state)
+                Arc::new(PartitionLog::offline(Arc::clone(shared), key, &state))
             }
         };
         if old_logs.contains(id) {
             log.note_old_log();
         }
-        progress.logs_done.fetch_add(1, Ordering::Relaxed);
-        recovered_logs.push(Arc::new(log));
+        recovered_logs.push(log);
     }
     progress.begin("checking for deleted and stray directories");
     let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
@@ -272,7 +292,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         logs: recovered_logs,
         deleting,
         report,
-        fresh,
+        fresh: fresh.into_inner(),
         header,
         old,
     })
@@ -334,7 +354,7 @@ fn recover_log(
     key: &PartitionKey,
     found: &Found,
     scanned: &Scanned,
-    fresh: &mut Fresh,
+    fresh: &Mutex<Fresh>,
     id: LogId,
 ) -> Result<PartitionLog, Failed> {
     PartitionLog::recover(
@@ -342,9 +362,12 @@ fn recover_log(
         key.clone(),
         found,
         &|place| scanned.fetch(place),
-        &mut |operation, record| match fresh.keeps_operations {
-            true => fresh.add(id, operation, &record),
-            false => Ok(()),
+        &mut |operation, record| {
+            let mut fresh = fresh.lock();
+            match fresh.keeps_operations {
+                true => fresh.add(id, operation, &record),
+                false => Ok(()),
+            }
         },
     )
 }

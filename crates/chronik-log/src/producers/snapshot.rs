@@ -24,6 +24,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, Sequence};
@@ -82,7 +83,7 @@ pub(crate) fn encode(
     // The checksum and the count, which are filled in below.
     out.put_u64(0);
     let is_idle = |known: &Producer| known.seen < now.saturating_sub(SEEN_TOLERANCE_MS);
-    let mut needs_time = producers.by_id.values().any(is_idle);
+    let mut needs_time = producers.by_id.values().any(|known| is_idle(known));
     for (id, known) in &producers.by_id {
         encode_producer(&mut out, *id, known, std::mem::take(&mut needs_time));
     }
@@ -153,6 +154,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         return Err(InvalidSnapshot);
     }
     let (mut producers, mut seen_entry) = (Producers::default(), None);
+    let mut previous_id = None;
     for _ in 0..read_count(&mut input, ENTRY_BYTES)? {
         let id = ProducerId::new(input.get_i64());
         let epoch = ProducerEpoch::new(input.get_i16());
@@ -171,11 +173,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
             // Never earlier than it was, and the same after the next snapshot.
             _ => last_timestamp.saturating_add(SEEN_TOLERANCE_MS),
         };
-        let older = producers
-            .by_id
-            .remove(&id)
-            .filter(|older| older.epoch == epoch);
-        let mut batches = older.map(|older| older.batches).unwrap_or_default();
+        let is_repeated = previous_id.replace(id) == Some(id);
+        let older = is_repeated.then(|| producers.get_mut(id)).flatten();
+        let older = older.filter(|older| older.epoch == epoch);
+        let batches = older.map(|older| std::mem::take(&mut older.batches));
+        let mut batches = batches.unwrap_or_default();
         if batches.len() == BATCHES_MAX {
             batches.pop_front();
         }
@@ -191,7 +193,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         }
         producers.by_id.insert(
             id,
-            Producer {
+            Arc::new(Producer {
                 epoch,
                 batches,
                 last_timestamp,
@@ -201,7 +203,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
                 last_marker: 0,
                 guards_from: 0,
                 last_marker_offset: None,
-            },
+            }),
         );
     }
     for (id, known) in &producers.by_id {
@@ -274,7 +276,7 @@ mod tests {
         let mut producers = Producers::default();
         producers.by_id.insert(
             ProducerId::new(7),
-            Producer {
+            Arc::new(Producer {
                 epoch: ProducerEpoch::new(2),
                 batches: VecDeque::from([BatchMark {
                     first_sequence: Sequence::new(i32::MAX),
@@ -290,7 +292,7 @@ mod tests {
                 last_marker: 0,
                 guards_from: 0,
                 last_marker_offset: None,
-            },
+            }),
         );
         producers
             .unstable

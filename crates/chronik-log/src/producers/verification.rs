@@ -90,7 +90,7 @@ impl Producers {
     /// Keeps the guards that were valid before a marker of the second protocol. Its epoch fences the
     /// transaction that it ends, and the producer's next transaction may hold a guard already.
     pub(crate) fn keep_guards(&mut self, id: ProducerId, guards_from: u64) {
-        if let Some(known) = self.by_id.get_mut(&id) {
+        if let Some(known) = self.get_mut(id) {
             known.guards_from = guards_from;
         }
     }

@@ -205,6 +205,11 @@ impl TransactionIndex {
         self.is_dirty
     }
 
+    /// Whether every entry is in the file, and synced.
+    pub(crate) fn is_synced(&self) -> bool {
+        !self.is_dirty && self.tail_written == self.tail.len()
+    }
+
     /// The file, if it needs a sync.
     pub(crate) fn dirty_file(&self, disk: &dyn Disk) -> Result<Option<Arc<dyn File>>, FileError> {
         match self.is_dirty {

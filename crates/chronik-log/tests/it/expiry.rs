@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use chronik_io::fs::Disk;
 use chronik_io::{Clock, Env};
-use chronik_log::{AppendAsLeader, LogConfig, LogManager, PartitionLog};
+use chronik_log::{AppendAsLeader, LogConfig, LogManager, LogManagerOptions, PartitionLog};
 use chronik_types::{Durability, LeaderEpoch};
 
 use crate::support::*;
+
+/// So many producers fit into the memory budget.
+const PRODUCERS_MAX: usize = 6000;
 
 /// A node whose clock runs on while it is down. Producers expire after 24 hours.
 struct Node {
@@ -36,7 +39,11 @@ impl Node {
             clock: clock.clone(),
             ..world.env()
         };
-        let (manager, _) = LogManager::open(&env, Path::new(DIR), options())
+        let options = LogManagerOptions {
+            producer_memory_bytes: PRODUCERS_MAX * 256,
+            ..options()
+        };
+        let (manager, _) = LogManager::open(&env, Path::new(DIR), options)
             .await
             .unwrap();
         let create = || manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
@@ -165,4 +172,31 @@ async fn a_start_does_not_load_a_large_state_that_has_expired() {
     let files = node.world.disk.list(&Path::new(DIR).join("t-0")).unwrap();
     let snapshots = files.iter().filter(|file| file.name.ends_with(".snapshot"));
     assert_eq!(snapshots.map(|file| file.len).collect::<Vec<_>>(), [10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn over_their_budget_the_longest_idle_producers_expire_early_but_none_within_an_hour() {
+    let node = Node::new().await;
+    let send = async |ids: std::ops::Range<i64>| {
+        for id in ids {
+            node.manager.wait_for_journal_space().await;
+            node.send(id, 0);
+        }
+    };
+    let first_and_count = async || {
+        let remaining = node.remaining().await;
+        assert_eq!(node.manager.producer_memory().0, remaining.len() * 256);
+        (remaining[0], remaining.len())
+    };
+    send(0..10).await;
+    hours(7).await;
+    send(10..6000).await;
+    assert_eq!(first_and_count().await, (0, 6000));
+    hours(2).await;
+    send(6000..6005).await;
+    assert_eq!(first_and_count().await, (10, 5995));
+    send(6005..12_010).await;
+    assert_eq!(first_and_count().await, (6000, 6010));
+    node.log.reset(node.log.offsets().log_end).await.unwrap();
+    assert_eq!(node.manager.producer_memory().0, 0);
 }

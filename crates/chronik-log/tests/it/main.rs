@@ -10,6 +10,7 @@ mod derived_table;
 mod expiry;
 mod faults;
 mod full_disk;
+mod growth;
 mod inspect;
 mod journal;
 mod paused_disk;

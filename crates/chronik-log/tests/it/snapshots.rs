@@ -174,7 +174,7 @@ async fn no_acknowledgement_waits_for_the_sync_of_a_large_snapshot() {
     for id in 0..50 {
         send(&log, id, 0, 1);
     }
-    world.disk.inject("*.snapshot", Fault::HungSync);
+    world.disk.inject("*.snapshot*", Fault::HungSync);
     for sequence in 1..=8 {
         // Paused time advances once the housekeeper has prepared the journal files that a bypass needs.
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -183,7 +183,7 @@ async fn no_acknowledgement_waits_for_the_sync_of_a_large_snapshot() {
         durable.await.expect("the append is durable");
     }
     assert!(manager.stats().bypassed_bytes > 0);
-    assert_eq!(world.disk.counters("*.snapshot").writes, 1);
+    assert_eq!(world.disk.counters("*.snapshot*").writes, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -48,6 +48,11 @@ impl Broker {
     /// Every budget that has a limit on this node.
     pub(crate) async fn budget_usage(&self) -> Vec<BudgetUsage> {
         let mut all = self.coordinator_budgets().await;
+        let (used, limit) = self.replicas.logs().producer_memory();
+        all.push(BudgetUsage::new(
+            ("producer_memory", used, limit),
+            "reuse producers, lower producer.id.expiration.ms, or raise chronik.memory.budget.bytes",
+        ));
         all.extend(self.connection_budgets());
         all.extend(self.metadata_budgets());
         all.extend(self.disk_budget().await);

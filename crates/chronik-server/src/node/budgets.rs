@@ -48,6 +48,11 @@ fn spare_connection_bytes(memory: Option<u64>, open_files_max: usize) -> usize {
     usize::try_from(spare).map_or(by_descriptors, |spare| spare.min(by_descriptors))
 }
 
+/// For the producer state of all logs: as much as for transactional ids.
+pub(super) fn producer_bytes(config: &NodeConfig) -> usize {
+    config.memory_budget() / 2
+}
+
 /// The share of the codecs, which the logs manage.
 pub(super) fn codec_bytes(config: &NodeConfig) -> usize {
     config.memory_budget() / 16 * 2

@@ -17,6 +17,9 @@ use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space::{ReserveUse, reserve_of};
 use crate::tasks::lifecycle::PreviousRun;
 
+/// They mostly wait for the disk, so their number does not depend on the processors.
+const RECOVERY_THREADS: usize = 8;
+
 /// Locks the directory, or makes it.
 pub(super) async fn open(
     env: &Env,
@@ -136,6 +139,8 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         bypass_bytes: config.journal_bypass_bytes,
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
         codec_memory_bytes: super::budgets::codec_bytes(config),
+        producer_memory_bytes: super::budgets::producer_bytes(config),
+        recovery_threads: RECOVERY_THREADS,
         upkeep: BrokerSettings { image, config }.log_maintenance(),
         // Half of what the process may open: connections need the rest.
         open_files_max: config

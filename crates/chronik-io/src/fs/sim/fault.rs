@@ -40,6 +40,8 @@ pub struct Counters {
     pub reads: u64,
     /// Bytes they gave.
     pub bytes_read: u64,
+    /// Bytes that were to be read ahead.
+    pub bytes_read_ahead: u64,
     /// Calls that wrote, a commit included.
     pub writes: u64,
     /// Bytes they took.
@@ -52,6 +54,7 @@ impl Counters {
     pub(super) fn add(&mut self, other: &Self) {
         self.reads += other.reads;
         self.bytes_read += other.bytes_read;
+        self.bytes_read_ahead += other.bytes_read_ahead;
         self.writes += other.writes;
         self.bytes_written += other.bytes_written;
         self.syncs += other.syncs;

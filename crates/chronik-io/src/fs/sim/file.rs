@@ -91,6 +91,12 @@ impl File for SimFile {
         Ok(read)
     }
 
+    fn will_need(&self, _offset: u64, len: u64) {
+        if let Ok(mut state) = self.live() {
+            state.tree.inode(self.inode).counters.bytes_read_ahead += len;
+        }
+    }
+
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         if !self.live()?.tree.inode(self.inode).content().is_resident() {
             return Ok(None);

@@ -39,7 +39,7 @@ pub(in crate::log) struct RebuiltProducers {
     whole: Option<Replay>,
 }
 
-type Versions = ((u64, u64), u64);
+pub(in crate::log) type Versions = ((u64, u64), u64);
 
 /// How a rebuild gets at the log's state.
 enum Access<'a> {
@@ -89,7 +89,7 @@ impl PartitionLog {
         state.synced_snapshot = passed.next_back().copied();
         state.snapshot_at = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
-        state.snapshots.note_written(size);
+        state.snapshots.note_replaced(size);
         state
             .snapshots
             .note_appended(rebuilt.tail_bytes, rebuilt.tail.now);
@@ -100,6 +100,8 @@ impl PartitionLog {
         if let Some(replay) = rebuilt.whole {
             self.replace_transactions(state, replay)?;
         }
+        state.charge_producers();
+        self.limit_deletion_to_snapshot(state);
         if !is_intact {
             self.report_rebuilt_transaction_index();
         }
@@ -280,7 +282,7 @@ impl PartitionLog {
 
 impl State {
     /// Change when batches or entries of transaction indexes are removed or replaced.
-    fn versions(&self) -> Versions {
+    pub(in crate::log) fn versions(&self) -> Versions {
         (self.generations(), self.transactions.version())
     }
 

@@ -244,6 +244,7 @@ impl PartitionLog {
         replay.has_transactions = true;
         let replayed = self.finish_replay(state, replay);
         state.producers.adopt_transactions(replayed);
+        state.charge_producers();
         // The next checkpoint writes a snapshot with the new digests.
         state.snapshot_at = None;
         state.snapshots.note_outdated(state.log_end);

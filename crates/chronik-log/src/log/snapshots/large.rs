@@ -1,0 +1,149 @@
+//! Writes a large producer snapshot without the log's lock.
+//!
+//! A checkpoint copies the state under the lock. The copy goes to a temporary file, which gets its name
+//! once it is synced, and only if the log still has the history that the copy describes. Keeps I7.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_io::fs::{File, OpenMode};
+use chronik_io::task::blocking;
+use chronik_types::Offset;
+
+use crate::error::{FileError, unless_out_of_space};
+use crate::log::recover::Versions;
+use crate::log::{Gate, PartitionLog, State};
+use crate::producers::{self, Producers};
+use crate::transactions::IndexDigest;
+
+/// The file is synced in steps, because commits would wait behind one sync of all of it.
+const SYNC_STEP_BYTES: usize = 4 << 20;
+
+/// The producer state as of one offset, still to be written.
+#[derive(Debug)]
+pub(in crate::log) struct LargeSnapshot {
+    taken_at: Offset,
+    producers: Producers,
+    has_producers: bool,
+    indexes: BTreeMap<Offset, IndexDigest>,
+    is_unverified: bool,
+    /// Wall-clock ms.
+    now: i64,
+    versions: Versions,
+    /// The log's `Snapshots::appended_bytes` at that offset.
+    appended_bytes: u64,
+}
+
+impl PartitionLog {
+    /// Copies the state at the log's end. The caller syncs the transaction indexes.
+    pub(in crate::log) fn copy_snapshot(
+        &self,
+        state: &mut State,
+    ) -> Result<LargeSnapshot, FileError> {
+        Ok(LargeSnapshot {
+            taken_at: state.log_end,
+            indexes: self.flush_transaction_indexes(state)?,
+            producers: state.producers.clone(),
+            has_producers: !state.producers.is_empty(),
+            is_unverified: state.unverified().is_some(),
+            now: self.shared.env.clock.wall().as_millis(),
+            versions: state.versions(),
+            appended_bytes: state.snapshots.appended_bytes,
+        })
+    }
+
+    /// Writes, syncs and names the file; the caller syncs the directory. Returns its offset, or `None`
+    /// if the log has changed meanwhile or the disk is full.
+    pub(in crate::log) async fn write_large_snapshot(
+        self: &Arc<Self>,
+        snapshot: LargeSnapshot,
+    ) -> Result<Option<Offset>, FileError> {
+        let (snapshot, bytes) = blocking(move || snapshot.encode()).await;
+        let (size, name) = (bytes.len() as u64, producers::file_name(snapshot.taken_at));
+        let temporary = format!("{name}.tmp");
+        let written = self.write_in_steps(&temporary, bytes).await;
+        let mut state = self.lock();
+        // A directory of this name may already be another topic's.
+        if state.gate == Gate::Deleted {
+            return Ok(None);
+        }
+        let is_current =
+            state.versions() == snapshot.versions && state.snapshot_at <= Some(snapshot.taken_at);
+        let renamed = written.and_then(|()| {
+            let (from, to) = (self.dir.join(&temporary), self.dir.join(&name));
+            let renamed = is_current.then(|| self.shared.env.disk.rename(&from, &to));
+            (renamed.transpose()).map_err(|e| FileError::new("rename", &from, e))
+        });
+        if let Ok(Some(())) = renamed {
+            state.note_large_snapshot(&snapshot, size);
+            self.prune_snapshots(&mut state)?;
+            return Ok(Some(snapshot.taken_at));
+        }
+        self.remove_if_there(&temporary)?;
+        // The next checkpoint tries again, also if the log is idle until then.
+        state.is_checkpoint_partial = true;
+        // Deletion frees space, so it cannot wait for a snapshot that needs some.
+        if unless_out_of_space(renamed)?.is_none() {
+            if is_current {
+                state.snapshots.cover(snapshot.taken_at);
+            }
+            self.shared.housekeeper.put_off();
+        }
+        Ok(None)
+    }
+
+    async fn write_in_steps(&self, name: &str, bytes: Bytes) -> Result<(), FileError> {
+        let (shared, path) = (&*self.shared, self.dir.join(name));
+        let failed = |e| FileError::new("write", &path, e);
+        let (size, left) = (bytes.len() as u64, shared.options.cleaner_free_bytes_min);
+        if !shared.journal.files.has_space_for(&self.dir, size, left) {
+            return Err(failed(ErrorKind::StorageFull.into()));
+        }
+        let file = self.create_unless_deleted(name).map_err(failed)?;
+        for at in (0..bytes.len()).step_by(SYNC_STEP_BYTES) {
+            let step = bytes.slice(at..bytes.len().min(at + SYNC_STEP_BYTES));
+            let own = Arc::clone(&file);
+            let written = blocking(move || own.write_at(&[step], at as u64));
+            written.await.map_err(failed)?;
+            file.sync().await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    fn create_unless_deleted(&self, name: &str) -> std::io::Result<Arc<dyn File>> {
+        let state = self.lock();
+        if state.gate == Gate::Deleted {
+            return Err(ErrorKind::NotFound.into());
+        }
+        let path = self.dir.join(name);
+        let file = self.shared.env.disk.open(&path, OpenMode::CreateOrOpen)?;
+        file.set_len(0)?;
+        Ok(file)
+    }
+}
+
+impl LargeSnapshot {
+    /// Also drops the producers, which may take as long as encoding them.
+    fn encode(mut self) -> (Self, Bytes) {
+        let producers = std::mem::take(&mut self.producers);
+        let bytes = producers::encode(&producers, &self.indexes, self.is_unverified, self.now);
+        (self, bytes.into())
+    }
+}
+
+impl State {
+    fn note_large_snapshot(&mut self, snapshot: &LargeSnapshot, size: u64) {
+        self.snapshot_at = Some(snapshot.taken_at);
+        let snapshots = &mut self.snapshots;
+        let later = snapshots
+            .appended_bytes
+            .saturating_sub(snapshot.appended_bytes);
+        (snapshots.size, snapshots.appended_bytes) = (size, later);
+        snapshots.first_append = (later > 0).then_some(snapshot.now);
+        // If all producers have expired meanwhile, the empty snapshot is still to be written.
+        snapshots.is_required &= self.producers.is_empty() && snapshot.has_producers;
+        snapshots.note_file(snapshot.taken_at);
+    }
+}

@@ -1,0 +1,59 @@
+//! Expires the idle producers of all logs, and keeps their state within its memory budget.
+//!
+//! No producer is refused, and none that may still retry is removed (I7). Over the budget, the
+//! expiration is halved until the state fits, but not below [`EXPIRATION_MS_MIN`].
+
+use std::collections::VecDeque;
+
+use chronik_io::task::blocking;
+
+use super::LogManager;
+
+/// Thirty times the default of `delivery.timeout.ms`.
+const EXPIRATION_MS_MIN: u64 = 3_600_000;
+/// The logs that are checked in one call of the thread pool.
+const LOGS_PER_STEP: usize = 256;
+
+impl LogManager {
+    /// Expires the idle producers of all logs. The caller does so at intervals.
+    pub async fn expire_producers(&self) {
+        let mut expiration_ms = self.upkeep().producer_expiration_ms;
+        self.expire_producers_after(expiration_ms).await;
+        let (before, budget) = self.producer_memory();
+        while self.producer_memory().0 > budget && expiration_ms > EXPIRATION_MS_MIN {
+            expiration_ms = (expiration_ms / 2).max(EXPIRATION_MS_MIN);
+            self.expire_producers_after(expiration_ms).await;
+        }
+        let freed = before.saturating_sub(self.producer_memory().0);
+        if before > budget && freed > 0 {
+            tracing::warn!(
+                event = "producers_expired_early",
+                idle_ms = expiration_ms,
+                freed,
+                "expired idle producer ids before producer.id.expiration.ms, because their state exceeds its memory budget; reuse producers, or raise chronik.memory.budget.bytes"
+            );
+        }
+    }
+
+    /// The bytes that producer state takes, and its budget.
+    #[must_use]
+    pub fn producer_memory(&self) -> (usize, usize) {
+        let shared = &*self.shared;
+        let budget = shared.options.producer_memory_bytes;
+        (shared.producer_memory.bytes(), budget)
+    }
+
+    /// On the thread pool, because a log's lock may wait for the disk.
+    async fn expire_producers_after(&self, expiration_ms: u64) {
+        let mut unfinished = VecDeque::from(self.all());
+        while !unfinished.is_empty() {
+            let count = unfinished.len().min(LOGS_PER_STEP);
+            let mut logs: Vec<_> = unfinished.drain(..count).collect();
+            let step = move || {
+                logs.retain(|log| !log.expire_producers(expiration_ms));
+                logs
+            };
+            unfinished.extend(blocking(step).await);
+        }
+    }
+}

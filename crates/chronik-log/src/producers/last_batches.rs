@@ -1,0 +1,52 @@
+//! The last batch of each producer at one moment, which compaction must keep (I7).
+
+use std::sync::Arc;
+
+use chronik_types::{Offset, ProducerEpoch, ProducerId};
+use imbl::OrdMap;
+
+use super::{Producer, Producers};
+
+/// Shares its memory with the state that it was taken from.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LastBatches(OrdMap<ProducerId, Arc<Producer>>);
+
+impl LastBatches {
+    pub(super) fn of(producers: &Producers) -> Self {
+        Self(producers.by_id.clone())
+    }
+
+    /// A producer's epoch, and the last offset of its data, or else of its last marker. If neither is
+    /// known, every marker of that epoch counts as the last.
+    pub(crate) fn get(&self, id: &ProducerId) -> Option<(&ProducerEpoch, Option<&Offset>)> {
+        let known = self.0.get(id)?;
+        Some((&known.epoch, known.last_offset()))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn new() -> Self {
+        Self::default()
+    }
+}
+
+#[cfg(test)]
+impl<const N: usize> From<[(ProducerId, (ProducerEpoch, Option<Offset>)); N]> for LastBatches {
+    fn from(entries: [(ProducerId, (ProducerEpoch, Option<Offset>)); N]) -> Self {
+        let producer = |epoch, last_marker_offset| Producer {
+            epoch,
+            batches: std::collections::VecDeque::new(),
+            last_timestamp: 0,
+            seen: 0,
+            coordinator_epoch: -1,
+            txn_first_offset: None,
+            last_marker: 0,
+            guards_from: 0,
+            last_marker_offset,
+        };
+        let mut by_id = OrdMap::new();
+        for (id, (epoch, last)) in entries {
+            by_id.insert(id, Arc::new(producer(epoch, last)));
+        }
+        Self(by_id)
+    }
+}

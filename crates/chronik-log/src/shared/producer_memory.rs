@@ -1,0 +1,48 @@
+//! The memory that the producer state of all logs takes, readable without the lock of any log.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// An estimate for one producer of one log: about 210 bytes with one batch, and 340 with five.
+const PRODUCER_BYTES: usize = 256;
+
+/// The total of a node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProducerMemory(Arc<AtomicUsize>);
+
+impl ProducerMemory {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed) * PRODUCER_BYTES
+    }
+
+    /// The share of a new log.
+    pub(crate) fn new_charge(&self) -> ProducerCharge {
+        ProducerCharge {
+            memory: self.clone(),
+            producers: 0,
+        }
+    }
+}
+
+/// The share of one log, which is released with it.
+#[derive(Debug)]
+pub(crate) struct ProducerCharge {
+    memory: ProducerMemory,
+    producers: usize,
+}
+
+impl ProducerCharge {
+    pub(crate) fn set(&mut self, producers: usize) {
+        let before = std::mem::replace(&mut self.producers, producers);
+        if before != producers {
+            let change = producers.wrapping_sub(before);
+            self.memory.0.fetch_add(change, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ProducerCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

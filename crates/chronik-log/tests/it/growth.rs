@@ -1,0 +1,283 @@
+//! Costs that must not grow with a log's segments or producers, and the safety of what they postpone.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::fs::Disk;
+use chronik_io::fs::sim::Fault;
+use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog};
+use chronik_protocol::Codec;
+use chronik_types::{Durability, Offset, Timestamp};
+
+use crate::compact::{clean, compacted, keyed};
+use crate::support::*;
+
+const NOW: i64 = 1_700_000_000_000;
+const CLASSES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
+
+/// The state of more than eleven producers is large.
+fn small_limits() -> LogManagerOptions {
+    LogManagerOptions {
+        index_sync_bytes: 4096,
+        cleaner_enable: false,
+        ..options()
+    }
+}
+
+fn segments_of(segment_bytes: u64) -> LogConfig {
+    LogConfig {
+        segment_bytes,
+        ..LogConfig::default()
+    }
+}
+
+/// Returns whether the batch was a duplicate.
+fn send(log: &Arc<PartitionLog>, id: i64, bytes: usize) -> bool {
+    let batch = batch(1, &vec![7; bytes], NOW, Some((id, 0, 0)));
+    append(log, batch).unwrap().duplicate
+}
+
+/// A log to which each of 300 producers has written one batch, and no snapshot has them.
+async fn with_many_producers(
+    class: Durability,
+    config: LogConfig,
+) -> (SimWorld, LogManager, Arc<PartitionLog>) {
+    let world = SimWorld::new();
+    let (manager, _) = world.open_with(small_limits()).await;
+    let log = manager.create(key("t", 0), class, config).unwrap();
+    for id in 0..300 {
+        send(&log, id, 1);
+    }
+    manager.flush().await;
+    (world, manager, log)
+}
+
+async fn restart(world: &SimWorld, manager: LogManager) -> (LogManager, Arc<PartitionLog>) {
+    manager.abort().await;
+    world.disk.crash_losing_unsynced();
+    let (manager, _) = world.open_with(small_limits()).await;
+    let log = manager.all().pop().unwrap();
+    (manager, log)
+}
+
+/// One pass of the server's retention task.
+async fn apply_retention(manager: &LogManager, log: &Arc<PartitionLog>) {
+    let (now, end) = (Timestamp::from_millis(NOW), log.offsets().log_end);
+    if log
+        .apply_retention(now, end)
+        .await
+        .unwrap()
+        .wants_checkpoint
+    {
+        manager.checkpoint().await.unwrap();
+        log.apply_retention(now, end).await.unwrap();
+    }
+}
+
+fn files_of(world: &SimWorld, suffix: &str) -> usize {
+    let files = world.disk.list(Path::new("/data/t-0")).unwrap();
+    files
+        .iter()
+        .filter(|file| file.name.ends_with(suffix))
+        .count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn rolls_write_no_large_snapshot_and_checkpoints_only_a_fraction_of_the_appended_bytes() {
+    for class in CLASSES {
+        let (world, manager, log) = with_many_producers(class, segments_of(4000)).await;
+        for _ in 0..150 {
+            let before = world.disk.counters("*.snapshot*").writes;
+            write(&log, 1, &[7; 3000]);
+            assert_eq!(world.disk.counters("*.snapshot*").writes, before);
+            manager.checkpoint().await.unwrap();
+        }
+        let written = world.disk.counters("*.snapshot*").bytes_written;
+        assert!(written > 0 && written <= log.size_bytes() / 8, "{written}");
+        let (_manager, log) = restart(&world, manager).await;
+        assert!(send(&log, 0, 1) && send(&log, 299, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_are_deleted_only_once_a_snapshot_has_their_producers() {
+    for (class, restarts_first) in CLASSES.into_iter().flat_map(|c| [(c, false), (c, true)]) {
+        let (world, mut manager, mut log) = with_many_producers(class, segments_of(4000)).await;
+        write(&log, 1, &[7; 3900]);
+        manager.checkpoint().await.unwrap();
+        if restarts_first {
+            (manager, log) = restart(&world, manager).await;
+        }
+        let segments = log.segments().len();
+        log.set_log_start(Offset::new(300)).await.unwrap();
+        assert_eq!(log.segments().len(), segments);
+        apply_retention(&manager, &log).await;
+        assert_eq!(log.segments()[0].base_offset, Offset::new(300));
+        let (_manager, log) = restart(&world, manager).await;
+        assert!(send(&log, 0, 1) && send(&log, 299, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_a_start_has_found_lets_segments_go_without_being_written_again() {
+    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+    write(&log, 1, &[7; 3900]);
+    manager.close().await.unwrap();
+    let (manager, log) = restart(&world, manager).await;
+    log.set_log_start(Offset::new(300)).await.unwrap();
+    apply_retention(&manager, &log).await;
+    assert_eq!(log.segments().len(), 1);
+    assert_eq!(world.disk.counters("*.snapshot*").writes, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_does_not_keep_segments_for_a_snapshot_that_it_cannot_take() {
+    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+    write(&log, 1, &[7; 3900]);
+    manager.checkpoint().await.unwrap();
+    world.disk.set_capacity(Some(1));
+    log.set_log_start(Offset::new(300)).await.unwrap();
+    apply_retention(&manager, &log).await;
+    assert_eq!((log.segments().len(), files_of(&world, ".tmp")), (1, 0));
+    world.disk.set_capacity(None);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let (_manager, log) = restart(&world, manager).await;
+    assert!(send(&log, 0, 1), "the snapshot follows when there is space");
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_continue_while_a_large_snapshot_is_written_and_a_truncation_discards_it() {
+    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(1 << 30)).await;
+    let hang = world.disk.inject("*.snapshot.tmp", Fault::HungSync);
+    write(&log, 1, &vec![7; 120_000]);
+    let own = manager.clone();
+    let checkpoint = tokio::spawn(async move { own.checkpoint().await });
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(files_of(&world, ".snapshot.tmp"), 1);
+    send(&log, 300, 1);
+    manager.flush().await;
+    log.truncate(Offset::new(200)).await.unwrap();
+    for id in 1000..1101 {
+        send(&log, id, 1);
+    }
+    world.disk.heal(hang);
+    checkpoint.await.unwrap().unwrap();
+    manager.checkpoint().await.unwrap();
+    assert_eq!(files_of(&world, ".snapshot.tmp"), 0);
+    let (_manager, log) = restart(&world, manager).await;
+    assert!(send(&log, 199, 1) && send(&log, 1000, 1) && !send(&log, 200, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compacted_log_gets_the_snapshot_of_a_roll_from_the_next_checkpoint() {
+    for class in CLASSES {
+        let (world, manager, log) = with_many_producers(class, compacted()).await;
+        let record = ("key".to_owned(), Some("x".repeat(3900)));
+        append(&log, keyed(Codec::None, None, &[record])).unwrap();
+        manager.checkpoint().await.unwrap();
+        clean(&manager).await.unwrap();
+        assert_eq!(log.compaction().cleaned_offset, Offset::new(300));
+        let (_manager, log) = restart(&world, manager).await;
+        assert!(send(&log, 0, 1) && send(&log, 299, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_segments_are_deleted_in_several_commits() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let log = manager.create(key("t", 0), CLASSES[0], segments_of(100));
+    let log = log.unwrap();
+    for _ in 0..300 {
+        write(&log, 1, b"value");
+    }
+    manager.checkpoint().await.unwrap();
+    let before = manager.stats().records;
+    log.set_log_start(Offset::new(299)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(log.segments().len(), 1);
+    assert_eq!(manager.stats().records - before, 3);
+    assert_eq!(log.size_bytes(), log.segments()[0].bytes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_leaves_the_freeing_of_large_segments_to_the_remover() {
+    let world = SimWorld::new();
+    let options = LogManagerOptions {
+        delete_step_bytes: 1000,
+        ..options()
+    };
+    let (manager, _) = world.open_with(options).await;
+    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = log.unwrap();
+    write(&log, 1, &[7; 50_000]);
+    log.reset(Offset::new(7)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(files_of(&world, ".log") + files_of(&world, ".deleted"), 0);
+    assert!(world.disk.counters("*.log.deleted").bytes_written > 50_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_reads_the_journal_ahead_and_little_of_each_closed_segment() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let log = manager.create(key("t", 0), CLASSES[0], segments_of(400_000));
+    let log = log.unwrap();
+    for n in 0..400 {
+        manager.wait_for_journal_space().await;
+        append(&log, batch(1, &[7; 4900], NOW + n, None)).unwrap();
+    }
+    manager.close().await.unwrap();
+    let closed = format!("*/{:020}.*", log.segments()[2].base_offset.get());
+    let before = world.disk.counters(&closed).reads;
+    drop(restart(&world, manager).await);
+    let reads = world.disk.counters(&closed).reads - before;
+    assert!(reads <= 8, "{reads}");
+    let ahead = world.disk.counters("*.journal").bytes_read_ahead;
+    assert!(ahead >= options().journal_first_file_bytes, "{ahead}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_of_small_batches_takes_far_fewer_reads_than_blocks() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = log.unwrap();
+    for _ in 0..4000 {
+        manager.wait_for_journal_space().await;
+        write(&log, 1, &[7; 1000]);
+    }
+    manager.flush().await;
+    let before = world.disk.counters("*.log").reads;
+    log.truncate(Offset::new(3999)).await.unwrap();
+    let reads = world.disk.counters("*.log").reads - before;
+    assert!(reads < log.size_bytes() / 4096 / 4, "{reads}");
+}
+
+#[tokio::test]
+async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next_start() {
+    let world = RealWorld::new();
+    let (manager, _) = world.open().await;
+    let contents = |manager: &LogManager| {
+        let logs = manager.all();
+        logs.iter().map(|log| read_all(log)).collect::<Vec<_>>()
+    };
+    for partition in 0..40 {
+        let log = manager.create(key("t", partition), CLASSES[0], LogConfig::default());
+        let log = log.unwrap();
+        for n in 0..3 {
+            write(&log, partition + 1, &[n; 3]);
+        }
+    }
+    manager.flush().await;
+    let expected = contents(&manager);
+    for _ in 0..2 {
+        let options = LogManagerOptions {
+            recovery_threads: 8,
+            ..options()
+        };
+        let (manager, report) = world.open_with(options).await;
+        assert_eq!((report.logs, contents(&manager)), (40, expected.clone()));
+    }
+}
