@@ -248,7 +248,10 @@ impl Broker {
 
     /// Waits for elections in the topics asked for, where the leader's node has just gone: a client
     /// that is told its name now asks again only when it has tried it for a while.
-    pub(crate) async fn wait_for_leader_elections(&self, is_asked: impl Fn(&TopicImage) -> bool) {
+    pub(crate) async fn wait_for_leader_elections(
+        &self,
+        requested: impl Fn(&MetadataImage) -> Vec<&TopicImage>,
+    ) {
         let clock = &self.env.clock;
         let mut images = self.image.clone();
         let deadline = clock.now() + ELECTION_MAX;
@@ -258,8 +261,7 @@ impl Broker {
                 return;
             }
             let image = Arc::clone(&images.borrow_and_update());
-            let mut asked = image.topics().filter(|topic| is_asked(topic));
-            let is_led_by_gone = asked.any(|topic| {
+            let is_led_by_gone = requested(&image).into_iter().any(|topic| {
                 let mut leaders = topic.partitions().filter_map(|(_, state)| state.leader);
                 leaders.any(|leader| gone.contains(&leader))
             });

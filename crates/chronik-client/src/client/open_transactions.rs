@@ -19,6 +19,7 @@ use chronik_types::{
     CollectBTree, ErrorCode, Offset, PartitionId, ProducerId, TRANSACTION_STATE, Timestamp,
 };
 
+use super::producers::Wanted;
 use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
 use crate::{ClientError, Cluster};
 
@@ -162,7 +163,7 @@ impl Client {
     ) -> Vec<OpenTransaction> {
         let mut open = Vec::new();
         for (key, producers) in self
-            .producers_once(cluster, partitions, STEP_TIME_MAX)
+            .producers_once(cluster, partitions, Wanted::InTransactions, STEP_TIME_MAX)
             .await
         {
             match producers {
@@ -237,7 +238,9 @@ impl Client {
             .iter()
             .map(|(id, ..)| (TRANSACTION_STATE.to_owned(), *id));
         let shards: BTreeSet<_> = shards.collect_btree();
-        let probed = self.producers_once(&now, &shards, STEP_TIME_MAX).await;
+        let probed = self
+            .producers_once(&now, &shards, Wanted::InTransactions, STEP_TIME_MAX)
+            .await;
         let is_readable = probed.values().all(Result::is_ok);
         Ok((!is_readable).then_some(
             "a partition of __transaction_state is offline, or this user may not read it",

@@ -53,6 +53,14 @@ impl ActiveProducer {
     }
 }
 
+/// Which producers a request is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Wanted {
+    All,
+    /// Those with an open transaction. Kafka and earlier releases return all.
+    InTransactions,
+}
+
 type Described = BTreeMap<(String, PartitionId), Result<Vec<ActiveProducer>, ClientError>>;
 
 type ProducersByPartition = BTreeMap<(String, PartitionId), Vec<ActiveProducer>>;
@@ -72,7 +80,9 @@ impl Client {
             loop {
                 let attempt = async {
                     let cluster = self.refresh(Some(&topics), IfMissing::Fail).await?;
-                    let described = self.producers_once(&cluster, partitions, limit).await;
+                    let described = self
+                        .producers_once(&cluster, partitions, Wanted::All, limit)
+                        .await;
                     let described = described.into_iter();
                     described.map(|(key, found)| Ok((key, found?))).collect()
                 };
@@ -89,6 +99,7 @@ impl Client {
         &self,
         cluster: &Cluster,
         partitions: &BTreeSet<(String, PartitionId)>,
+        wanted: Wanted,
         limit: Duration,
     ) -> Described {
         let mut described = Described::new();
@@ -103,7 +114,8 @@ impl Client {
         for (addr, led) in by_leader {
             let client = self.clone();
             requests.spawn(async move {
-                let response = tokio::time::timeout(limit, client.producers_at(&addr, &led)).await;
+                let response =
+                    tokio::time::timeout(limit, client.producers_at(&addr, &led, wanted)).await;
                 let timed_out = ClientError::TimedOut {
                     addr,
                     api: ApiKey::DescribeProducers,
@@ -121,6 +133,7 @@ impl Client {
         &self,
         addr: &str,
         partitions: &[(String, PartitionId)],
+        wanted: Wanted,
     ) -> Result<DescribeProducersResponse, ClientError> {
         let topics = partitions.chunk_by(|a, b| a.0 == b.0);
         let topics = topics.map(|of_topic| TopicRequest {
@@ -129,6 +142,7 @@ impl Client {
         });
         let request = DescribeProducersRequest {
             topics: topics.collect(),
+            only_open_transactions: wanted == Wanted::InTransactions,
         };
         self.connection(addr).await?.ask(&request).await
     }

@@ -8,6 +8,8 @@ use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeProducersRequest {
     pub topics: Vec<TopicRequest>,
+    /// v0+, tag 10000
+    pub only_open_transactions: bool,
 }
 
 impl Wire for DescribeProducersRequest {
@@ -17,14 +19,20 @@ impl Wire for DescribeProducersRequest {
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.topics = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            10000 => d.tagged(&mut m.only_open_transactions),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.topics)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if self.only_open_transactions {
+            e.tagged(tags, 10000, &self.only_open_transactions)?;
+        }
         Ok(())
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::describe_log_dirs_request::DescribeLogDirsRequest;
@@ -13,9 +14,11 @@ use chronik_protocol::generated::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
     PartitionUpkeep,
 };
+use chronik_types::PartitionId;
 
 use super::{Access, Context, Handled, Handler};
-use crate::replica::partition::CleanupStatus;
+use crate::broker::Broker;
+use crate::replica::partition::{CleanupStatus, Partition};
 
 pub(super) struct DescribeLogDirs;
 
@@ -34,28 +37,18 @@ impl Handler for DescribeLogDirs {
         context: Context,
         request: DescribeLogDirsRequest,
     ) -> Handled<DescribeLogDirsResponse> {
-        let is_asked = |topic: &str, partition: i32| match &request.topics {
-            None => true,
-            Some(topics) => topics.iter().any(|asked| {
-                asked.topic.as_str() == topic && asked.partitions.contains(&partition)
-            }),
-        };
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for partition in context.node.replicas.all() {
-            let index = partition.partition.get();
-            if is_asked(partition.topic.as_str(), index) {
-                topics.entry(partition.topic.to_string()).or_default().push(
-                    DescribeLogDirsPartition {
-                        partition_index: index,
-                        partition_size: bytes(partition.size_bytes()),
-                        offset_lag: 0,
-                        is_future_key: false,
-                        upkeep: request
-                            .include_upkeep
-                            .then(|| upkeep(partition.cleanup_status())),
-                    },
-                );
-            }
+        for partition in requested_partitions(&context.node, &request) {
+            let described = DescribeLogDirsPartition {
+                partition_index: partition.partition.get(),
+                partition_size: bytes(partition.size_bytes()),
+                offset_lag: 0,
+                is_future_key: false,
+                upkeep: (request.include_upkeep).then(|| upkeep(partition.cleanup_status())),
+            };
+            let topic = partition.topic.to_string();
+            topics.entry(topic).or_default().push(described);
+            tokio::task::coop::consume_budget().await;
         }
         let disk = &context.node.disk_space;
         let space = disk.latest();
@@ -78,6 +71,24 @@ impl Handler for DescribeLogDirs {
         }
         .into()
     }
+}
+
+/// Those that this node holds, each once.
+fn requested_partitions(node: &Broker, request: &DescribeLogDirsRequest) -> Vec<Arc<Partition>> {
+    let Some(topics) = &request.topics else {
+        return node.replicas.all();
+    };
+    let (image, mut held) = (node.image(), BTreeMap::new());
+    for requested in topics {
+        let Some(topic) = image.topic(&requested.topic) else {
+            continue;
+        };
+        for index in &requested.partitions {
+            let found = node.replicas.get(topic.id, PartitionId::new(*index));
+            held.extend(found.map(|partition| (partition.key(), partition)));
+        }
+    }
+    held.into_values().collect()
 }
 
 fn bytes(bytes: u64) -> i64 {

@@ -103,8 +103,10 @@ async fn prepare(context: &Context, key_type: i8) {
                 node.auto_create(None, &[TRANSACTION_STATE]).await;
             } else {
                 // A client that is sent to a node that has just died backs off before it asks again.
-                node.wait_for_leader_elections(|topic| topic.name.as_str() == TRANSACTION_STATE)
-                    .await;
+                node.wait_for_leader_elections(|image| {
+                    Vec::from_iter(image.topic(TRANSACTION_STATE))
+                })
+                .await;
             }
         }
         _ => {}

@@ -51,14 +51,14 @@ impl Handler for Metadata {
             true => create_missing(&context, &asked).await,
             false => BTreeSet::new(),
         };
-        let is_asked = |topic: &TopicImage| {
-            let is_it = |asked: &MetadataRequestTopic| match &asked.name {
-                Some(name) => **name == *topic.name.as_str(),
-                None => asked.topic_id == topic.id.get(),
-            };
-            wants_all || asked.iter().any(is_it)
-        };
-        context.node.wait_for_leader_elections(is_asked).await;
+        let node = &context.node;
+        node.wait_for_leader_elections(|image| match wants_all {
+            true => context.visible_topics(image).collect(),
+            false => (asked.iter().map(key_of))
+                .filter_map(|key| context.visible_topic(image, key))
+                .collect(),
+        })
+        .await;
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
             context
@@ -93,6 +93,11 @@ impl Handler for Metadata {
         }
         response.into()
     }
+}
+
+fn key_of(asked: &MetadataRequestTopic) -> TopicKey<'_> {
+    let name = asked.name.as_ref();
+    name.map_or(TopicKey::Id(asked.topic_id), |name| TopicKey::Name(name))
 }
 
 /// The only way to ask before v12, whatever the fields of v10 and v11 allow.
@@ -162,8 +167,7 @@ fn answer(
     asked: MetadataRequestTopic,
 ) -> MetadataResponseTopic {
     let name = asked.name.as_ref();
-    let key = name.map_or(TopicKey::Id(asked.topic_id), |name| TopicKey::Name(name));
-    let code = match (context.resolve_topic(image, key), name) {
+    let code = match (context.resolve_topic(image, key_of(&asked)), name) {
         (Ok(topic), _) => return describe(image, topic),
         (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if uncreatable.contains(name) => {
             ErrorCode::TopicAuthorizationFailed

@@ -45,6 +45,7 @@ pub(crate) async fn run(node: &Broker) {
             if apply(node, &partition).await {
                 waiting.push(partition);
             }
+            tokio::task::coop::consume_budget().await;
         }
         // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
         if !waiting.is_empty() && node.replicas.logs().checkpoint().await.is_ok() {

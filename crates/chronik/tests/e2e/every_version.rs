@@ -316,6 +316,7 @@ async fn every_advertised_version_is_answered() {
             name: TOPIC.into(),
             partition_indexes: vec![0],
         }],
+        ..Default::default()
     })
     .await;
     ask_all(c, a, &mut asked, |_| m::DescribeTopicPartitionsRequest {

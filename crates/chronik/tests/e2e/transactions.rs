@@ -1,5 +1,6 @@
 //! Transactions on one node: what consumers read, and Kafka's errors for misuse.
 
+mod describe;
 mod misuse;
 
 use std::collections::BTreeMap;

@@ -48,8 +48,13 @@ impl Partition {
         self.log.epoch_at(offset)
     }
 
+    /// May take long, so it is for the thread pool.
     pub(crate) fn active_producers(&self) -> Vec<ActiveProducer> {
         self.log.producers()
+    }
+
+    pub(crate) fn producers_in_transactions(&self) -> Vec<ActiveProducer> {
+        self.log.producers_in_transactions()
     }
 
     pub(crate) fn has_producer(&self, id: ProducerId) -> bool {

@@ -97,6 +97,7 @@ async fn codes(connection: &Connection, name: &str) -> [(&'static str, Option<Er
             name: name.into(),
             partition_indexes: vec![0],
         }],
+        ..Default::default()
     };
     let producers = connection.call(&producers, 0).await.unwrap();
     [
