@@ -98,8 +98,11 @@ async fn remove_expired_tokens(node: &Broker) {
     let Some(config) = &node.config.sasl.tokens else {
         return;
     };
+    // The first check comes early, because nodes may restart more often than the interval.
+    let mut pause = config.expiry_check.min(Duration::from_secs(60));
     loop {
-        tokio::time::sleep(config.expiry_check).await;
+        tokio::time::sleep(pause).await;
+        pause = config.expiry_check;
         while let Some(now) = node.env.clock.trusted_wall() {
             if !(node.image().credentials().tokens()).any(|token| token.is_expired(now)) {
                 break;
