@@ -21,7 +21,8 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The runs that have a long and a short form.
-const NAMES: &[&str] = &["node", "storage", CLUSTER, TRANSACTIONS];
+const NAMES: &[&str] = &["node", "storage", CLUSTER, TRANSACTIONS, AGED];
+const AGED: &str = "aged";
 const TRANSACTIONS: &str = "transactions";
 const COMPARE: &str = "compare";
 
@@ -56,13 +57,16 @@ pub(crate) struct Args {
     /// `transactions`: four minutes, without a page
     #[arg(long, conflicts_with_all = ["again", "against_kafka"])]
     quick: bool,
-    /// For `cluster --quick` and `transactions`: measure this binary instead of building the release binary
+    /// For `cluster --quick`, `transactions` and `aged`: measure this binary instead of building the release binary
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
     /// For `transactions`: measure Chronik alone
     #[arg(long)]
     without_kafka: bool,
-    /// For `transactions`: build nothing, and use target/debug/accept
+    /// For `aged`: the fraction of the full size, such as 0.1. No page is written
+    #[arg(long, value_name = "FRACTION", conflicts_with_all = ["quick", "against_kafka"])]
+    scale: Option<f64>,
+    /// For `transactions` and `aged`: build nothing, and use target/debug/accept
     #[arg(long, requires = "binary")]
     no_build: bool,
 }
@@ -70,6 +74,15 @@ pub(crate) struct Args {
 /// For a person: progress goes to standard error. An error when a target is missed.
 pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
     let mut runs = match args.name.as_str() {
+        AGED if args.quick
+            || args.against_kafka
+            || args.without_kafka
+            || args.old_binary.is_some() =>
+        {
+            return Err("`aged` takes only --scale, --binary and --no-build".to_owned());
+        }
+        AGED => aged(args)?,
+        _ if args.scale.is_some() => return Err("--scale is for `aged`".to_owned()),
         TRANSACTIONS if !args.against_kafka => transactions::runner(args)?,
         _ if args.without_kafka || args.no_build => {
             return Err("--without-kafka and --no-build are for `transactions`".to_owned());
@@ -79,7 +92,7 @@ pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
         }
         _ if args.quick => quick(args)?,
         _ if args.binary.is_some() => {
-            return Err("--binary is for `cluster --quick` and `transactions`".to_owned());
+            return Err("--binary is for `cluster --quick`, `transactions` and `aged`".to_owned());
         }
         _ if args.against_kafka => on_kafka(args)?,
         UPGRADE if !args.only.is_empty() => {
@@ -107,6 +120,20 @@ fn long(args: &Args) -> Result<Command, String> {
         runs.arg("--again");
     }
     Ok(runs)
+}
+
+/// The load repeats a few batches, so the `accept` program need not be optimised.
+fn aged(args: &Args) -> Result<Command, String> {
+    let binary = build_for_foreign_load(args)?;
+    let mut run = runs(AGED, "debug", Some(binary), "work-aged", None)?;
+    if let Some(scale) = args.scale {
+        run.args(["--quick", "--scale", &scale.to_string()]);
+    } else {
+        // The commit does not determine the binary, so no earlier result is reused.
+        run.args(["--again", "--commit", &commit()?]);
+        write_results(&mut run, AGED, None);
+    }
+    Ok(run)
 }
 
 /// The load comes from librdkafka, so the `accept` program itself need not be optimised.

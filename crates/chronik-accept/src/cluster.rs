@@ -98,6 +98,11 @@ impl Cluster {
         &self.name
     }
 
+    /// The folder that has the data directories, each named `node-ID`.
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
     /// Leaves the data directories behind when the cluster is dropped.
     pub(crate) fn keep_data(&mut self) {
         self.folder.disable_cleanup(true);

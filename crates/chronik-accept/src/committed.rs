@@ -40,7 +40,7 @@ pub(crate) fn shard(group: i32) -> i32 {
 }
 
 /// The same of a name in ASCII.
-fn shard_of(name: &str) -> i32 {
+pub(crate) fn shard_of(name: &str) -> i32 {
     let hash = |hash: i32, byte: u8| hash.wrapping_mul(31).wrapping_add(i32::from(byte));
     name.bytes().fold(0, hash).checked_abs().unwrap_or(0) % SHARDS
 }

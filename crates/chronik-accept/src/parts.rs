@@ -1,5 +1,6 @@
 //! The runs and their parts, each a function from a set-up to an outcome.
 
+mod aged;
 mod background;
 mod binary;
 mod cluster;
@@ -64,6 +65,12 @@ pub const RUNS: &[Run] = &[
         of: "transactions",
         notes: transactions::NOTES,
         parts: transactions::PARTS,
+    },
+    Run {
+        name: "aged",
+        of: "a cluster that has aged",
+        notes: aged::NOTES,
+        parts: aged::PARTS,
     },
     Run {
         name: "upgrade",

@@ -79,6 +79,11 @@ impl BytesRead {
     }
 }
 
+/// Bytes that a process has written through system calls since its start.
+pub(crate) fn bytes_written(pid: u32) -> Result<u64, Failure> {
+    labelled(&read(pid, "io")?, "wchar:").ok_or_else(|| Failure::new("no I/O accounting"))
+}
+
 /// Resident memory in bytes (VmRSS).
 pub(crate) fn resident_bytes(pid: u32) -> Result<u64, Failure> {
     let text = read(pid, "status")?;

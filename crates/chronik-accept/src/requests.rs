@@ -71,7 +71,8 @@ pub(crate) async fn create_replicated(
     create(connection, &request, passes).await
 }
 
-async fn create(
+/// Sends a request for one topic until its error code is not one that `passes`.
+pub(crate) async fn create(
     connection: &Connection,
     request: &m::CreateTopicsRequest,
     passes: impl Fn(ErrorCode) -> bool,
@@ -85,6 +86,18 @@ async fn create(
             return expect_none("CreateTopics", code.into_iter());
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A request for the metadata of one topic, which it does not create.
+pub(crate) fn metadata_request(topic: &str) -> m::MetadataRequest {
+    m::MetadataRequest {
+        topics: Some(vec![m::metadata_request::MetadataRequestTopic {
+            name: Some(topic.into()),
+            ..Default::default()
+        }]),
+        allow_auto_topic_creation: false,
+        ..Default::default()
     }
 }
 

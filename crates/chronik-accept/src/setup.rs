@@ -69,6 +69,8 @@ pub struct Setup {
     pub strict: bool,
     /// Whether the long form has fewer repetitions; the run `cluster` also leaves Kafka out.
     pub quick: bool,
+    /// The fraction of its full size that the run `aged` builds, instead of the default of its form.
+    pub scale: Option<f64>,
 }
 
 impl Setup {

@@ -57,6 +57,9 @@ struct Args {
     /// Small counts, no page
     #[arg(long)]
     short: bool,
+    /// For `aged`: the fraction of the full size
+    #[arg(long)]
+    scale: Option<f64>,
     /// Fail on what this machine cannot do, instead of leaving it out
     #[arg(long)]
     strict: bool,
@@ -91,6 +94,7 @@ fn main() -> ExitCode {
         own_network: args.own_network,
         strict: args.strict,
         quick: args.compare.quick,
+        scale: args.scale,
     };
     if let Err(reason) = setup.clean().and_then(|()| setup.raise_loopback()) {
         eprintln!("{reason}");

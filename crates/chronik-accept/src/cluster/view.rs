@@ -11,6 +11,7 @@ use chronik_protocol::generated::{
 use tokio::sync::watch;
 
 use crate::Failure;
+use crate::requests::metadata_request;
 
 /// The newest version that names topics by their names alone.
 const METADATA: i16 = 9;
@@ -42,6 +43,12 @@ impl View {
     /// Asks a node over a connection of its own.
     pub(crate) async fn ask(address: &str) -> Result<Self, Failure> {
         Self::over(&connect(address).await?).await
+    }
+
+    /// The same for one topic.
+    pub(crate) async fn of_topic(address: &str, topic: &str) -> Result<Self, Failure> {
+        let (connection, request) = (connect(address).await?, metadata_request(topic));
+        Ok(Self::of(&connection.call(&request, METADATA).await?))
     }
 
     async fn over(connection: &Connection) -> Result<Self, Failure> {

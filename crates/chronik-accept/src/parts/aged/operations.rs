@@ -1,0 +1,226 @@
+//! Writes, restarts, a failover, a truncation and moves, with the node that leads the large log.
+//!
+//! A start loads every partition and the live producer state, so its costs are proportional to those.
+//! They must not depend on the size of a log.
+
+use std::time::{Duration, Instant};
+
+use chronik_client::Connection;
+use chronik_protocol::generated::ProduceRequest;
+
+use super::costs::Amount::{Bytes, Time};
+use super::costs::Growth::{Constant, Proportional};
+use super::costs::{Amount, Costs, Growth};
+use super::saturator::Saturator;
+use super::sending::{RETRY_PAUSE, has_succeeded};
+use super::steady::Steady;
+use super::{Aged, FOLLOWER, LARGE, LEADER, LOCAL, PRODUCERS, WITNESS};
+use crate::Failure;
+use crate::cluster::View;
+use crate::disk::make_cold;
+use crate::load::in_time;
+use crate::process::{BytesRead, Cpu, bytes_written};
+use crate::requests::{PRODUCE, batch_of_one, produce_request};
+use crate::setup::progress;
+
+const MIB: u64 = 1 << 20;
+/// An election of the controller may be part of such a step.
+const SECOND: Amount = Time(Duration::from_secs(1));
+const START_TIME: (Growth, Amount) = (Proportional, SECOND);
+const START_BYTES: (Growth, Amount) = (Proportional, Bytes(8 * MIB));
+/// A node fills a new journal file with zeros at any time.
+const JOURNAL_FILE_BYTES: u64 = 128 * MIB;
+
+impl Aged<'_> {
+    pub(super) async fn write_beside_producers(&self, costs: &mut Costs) -> Result<(), Failure> {
+        let (bytes, pid) = (self.scaled(216_000_000, 8 * MIB), self.pid()?);
+        let before = (bytes_written(pid)?, Cpu::of(pid)?);
+        self.append(PRODUCERS, bytes, -1).await?;
+        // A record is written to its segment, and may be written to the journal too.
+        let floor = Bytes(JOURNAL_FILE_BYTES.max(2 * bytes));
+        let what = "bytes written for records to the partition with the producer ids";
+        costs.add(
+            what,
+            (Constant, floor),
+            Bytes(bytes_written(pid)? - before.0),
+        );
+        let (floor, cpu) = (Duration::from_millis(500), Cpu::of(pid)?.since(&before.1));
+        costs.add("CPU for those records", (Constant, Time(floor)), Time(cpu));
+        Ok(())
+    }
+
+    pub(super) async fn restart_and_truncate(
+        &mut self,
+        steady: &Steady,
+        costs: &mut Costs,
+    ) -> Result<(), Failure> {
+        self.restart(costs).await?;
+        costs.gap("a restart", steady.take_gap().await?);
+        self.fail_over(costs).await?;
+        costs.gap("a failover and the node's return", steady.take_gap().await?);
+        self.diverge().await?;
+        // The pause of a node is how the run prepares the truncation, and no part of it.
+        steady.take_gap().await?;
+        self.truncate(costs).await?;
+        costs.gap("a truncation", steady.take_gap().await?);
+        Ok(())
+    }
+
+    async fn restart(&mut self, costs: &mut Costs) -> Result<(), Failure> {
+        progress("restart");
+        let begun = Instant::now();
+        self.cluster.terminate(LEADER)?;
+        costs.add("shutdown", START_TIME, Time(begun.elapsed()));
+        costs.add(
+            "start after a shutdown",
+            START_TIME,
+            Time(self.start_leader()?),
+        );
+        costs.add("bytes read by that start", START_BYTES, self.bytes_read()?);
+        self.settle().await
+    }
+
+    async fn fail_over(&mut self, costs: &mut Costs) -> Result<(), Failure> {
+        progress("failover");
+        let begun = Instant::now();
+        self.cluster.kill(LEADER)?;
+        self.write_one(LARGE).await?;
+        let what = "from `kill -9` of the large log's leader to the next write";
+        costs.add(
+            what,
+            (Constant, Time(Duration::from_millis(500))),
+            Time(begun.elapsed()),
+        );
+        costs.add(
+            "start after `kill -9`",
+            START_TIME,
+            Time(self.start_leader()?),
+        );
+        costs.add(
+            "bytes read by the start after `kill -9`",
+            START_BYTES,
+            self.bytes_read()?,
+        );
+        self.settle().await
+    }
+
+    /// Kills the leader with records that its follower lacks, and waits until the follower leads.
+    async fn diverge(&mut self) -> Result<(), Failure> {
+        progress("truncation");
+        self.cluster.silence(FOLLOWER)?;
+        self.append(LARGE, self.scaled(48 * MIB, 16 * MIB), 1)
+            .await?;
+        self.append(PRODUCERS, MIB, 1).await?;
+        let last = self.write_one(LARGE).await?;
+        self.cluster.kill(LEADER)?;
+        self.cluster.unsilence(FOLLOWER)?;
+        self.write_one(PRODUCERS).await?;
+        match self.write_one(LARGE).await? <= last {
+            true => Ok(()),
+            false => Err(Failure::new(
+                "the paused follower has all records, so nothing is truncated",
+            )),
+        }
+    }
+
+    /// Writes to another partition of the returning node until it is in sync again.
+    async fn truncate(&mut self, costs: &mut Costs) -> Result<(), Failure> {
+        let begun = Instant::now();
+        self.start_leader()?;
+        let mut longest = Duration::ZERO;
+        let in_sync = async {
+            loop {
+                let sent = Instant::now();
+                self.write_one(LOCAL).await?;
+                longest = longest.max(sent.elapsed());
+                if self.is_in_sync(LARGE).await? && self.is_in_sync(PRODUCERS).await? {
+                    return Ok::<_, Failure>(());
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        in_time("the truncation", in_sync).await??;
+        costs.add(
+            "start with a truncation, until in sync",
+            START_TIME,
+            Time(begun.elapsed()),
+        );
+        // The replay reads the headers of up to one segment.
+        let rule = (Proportional, Bytes(self.scaled(64 * MIB, 8 * MIB)));
+        costs.add("bytes read until then", rule, self.bytes_read()?);
+        costs.gap("a truncation, on the same node", longest);
+        self.settle().await
+    }
+
+    pub(super) fn move_replicas(&self, costs: &mut Costs) -> Result<(), Failure> {
+        progress("moves");
+        let reassign = |topic, replicas: &str| {
+            let begun = Instant::now();
+            let words = format!("cluster reassign {topic} --replicas {replicas}");
+            self.cli().json(&format!("{words} --wait --timeout 600s"))?;
+            Ok::<_, Failure>(Time(begun.elapsed()))
+        };
+        let time = reassign(LOCAL, &WITNESS.to_string())?;
+        costs.add("move of a small partition", (Constant, SECOND), time);
+        reassign(LOCAL, &LEADER.to_string())?;
+        let time = reassign(LARGE, &format!("{LEADER},{FOLLOWER},{WITNESS}"))?;
+        costs.add(
+            "a third replica of the large log",
+            (Proportional, SECOND),
+            time,
+        );
+        let time = reassign(LARGE, &format!("{LEADER},{FOLLOWER}"))?;
+        costs.add("removal of that replica", (Constant, SECOND), time);
+        Ok(())
+    }
+
+    /// Returns the time until the node is ready.
+    pub(super) async fn restart_saturated(&mut self) -> Result<Duration, Failure> {
+        progress("restart beside a saturating load");
+        let file_bytes = self.scaled(256 * MIB, 32 * MIB);
+        let saturator = Saturator::start(self.cluster.folder(), file_bytes)?;
+        self.cluster.kill(LEADER)?;
+        make_cold(&self.cluster.folder().join(format!("node-{LEADER}")))?;
+        let time = self.start_leader()?;
+        drop(saturator);
+        self.settle().await?;
+        Ok(time)
+    }
+
+    fn bytes_read(&self) -> Result<Amount, Failure> {
+        Ok(Bytes(BytesRead::of(self.pid()?)?.by_calls))
+    }
+
+    async fn is_in_sync(&self, topic: &str) -> Result<bool, Failure> {
+        let view = View::of_topic(self.cluster.address(WITNESS), topic).await?;
+        Ok(view
+            .partitions
+            .values()
+            .all(|led| led.in_sync == led.replicas))
+    }
+
+    /// Writes a record with acks=1 as soon as a leader takes it. Returns its offset.
+    async fn write_one(&self, topic: &str) -> Result<i64, Failure> {
+        let request = ProduceRequest {
+            acks: 1,
+            ..produce_request(topic, 0, batch_of_one(0, 100)?)
+        };
+        let attempt = async || {
+            let view = View::of_topic(self.cluster.address(WITNESS), topic).await;
+            let leader = self.cluster.address(view.ok()?.leader(topic, 0)?);
+            let connection = Connection::connect(leader).await.ok()?;
+            connection.call(&request, PRODUCE).await.ok()
+        };
+        let written = async {
+            loop {
+                if let Some(response) = attempt().await
+                    && has_succeeded(&response)?
+                {
+                    return Ok(response.responses[0].partition_responses[0].base_offset);
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        in_time(&format!("a write to {topic}"), written).await?
+    }
+}

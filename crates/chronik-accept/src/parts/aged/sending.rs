@@ -1,0 +1,142 @@
+//! Sends many requests to the leaders of their partitions, and repeats those that fail with a retriable error.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use chronik_client::Connection;
+use chronik_protocol::generated as m;
+use chronik_protocol::{Request, Response};
+use chronik_types::ErrorCode;
+use tokio::task::JoinSet;
+
+use super::WITNESS;
+use crate::Failure;
+use crate::cluster::{Cluster, View};
+use crate::requests::{GIVE_UP, produce_request};
+
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// How numbered requests are sent. `P` maps a number to its topic and partition.
+pub(super) struct Bulk<P> {
+    version: i16,
+    connections_per_node: usize,
+    in_flight: usize,
+    place: P,
+}
+
+impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
+    /// For produce requests, of which a connection serves several at a time.
+    pub(super) const fn pipelined(version: i16, in_flight: usize, place: P) -> Self {
+        Self {
+            version,
+            connections_per_node: 1,
+            in_flight,
+            place,
+        }
+    }
+
+    /// For requests that a connection serves one after the other.
+    pub(super) const fn to_coordinators(version: i16, place: P) -> Self {
+        Self {
+            version,
+            connections_per_node: 64,
+            in_flight: 2,
+            place,
+        }
+    }
+
+    /// Returns once every request has succeeded.
+    pub(super) async fn send<R: Request<Response: Send> + Send + 'static>(
+        &self,
+        cluster: &Cluster,
+        numbers: Range<u64>,
+        request: impl Fn(u64) -> Result<R, Failure> + Send + Sync + 'static,
+    ) -> Result<(), Failure> {
+        let request = Arc::new(request);
+        let (mut pending, mut progressed) = (numbers.collect::<Vec<_>>(), Instant::now());
+        while !pending.is_empty() {
+            let (view, count) = (View::ask(cluster.address(WITNESS)).await?, pending.len());
+            let mut by_leader: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+            for number in pending {
+                let (topic, partition) = (self.place)(number);
+                let leader = view.leader(&topic, partition);
+                by_leader.entry(leader).or_default().push(number);
+            }
+            pending = by_leader.remove(&None).unwrap_or_default();
+            let mut senders = JoinSet::new();
+            for (leader, numbers) in by_leader {
+                let address = cluster.address(leader.expect("those without one were removed"));
+                for share in numbers.chunks(numbers.len().div_ceil(self.connections_per_node)) {
+                    let connection = Connection::connect(address).await?;
+                    let (share, request) = (share.to_vec(), Arc::clone(&request));
+                    let (version, in_flight) = (self.version, self.in_flight);
+                    senders.spawn(send_over(connection, version, in_flight, share, request));
+                }
+            }
+            for failed in senders.join_all().await {
+                pending.extend(failed?);
+            }
+            if pending.len() < count {
+                progressed = Instant::now();
+            } else if progressed.elapsed() > GIVE_UP {
+                let (api, hint) = (R::KEY, cluster.log_hint());
+                return Err(Failure::new(format!(
+                    "{count} {api} requests keep failing; {hint}"
+                )));
+            } else {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the numbers of the requests to repeat.
+async fn send_over<R: Request<Response: Send> + Send + 'static>(
+    connection: Connection,
+    version: i16,
+    in_flight: usize,
+    numbers: Vec<u64>,
+    request: Arc<impl Fn(u64) -> Result<R, Failure>>,
+) -> Result<Vec<u64>, Failure> {
+    let (mut unsent, mut sent, mut failed) = (numbers.into_iter(), VecDeque::new(), Vec::new());
+    loop {
+        for number in unsent.by_ref().take(in_flight - sent.len()) {
+            sent.push_back((number, connection.send(&request(number)?, version)));
+        }
+        let Some((number, response)) = sent.pop_front() else {
+            return Ok(failed);
+        };
+        if !has_succeeded(&response.await?)? {
+            failed.push(number);
+        }
+    }
+}
+
+/// False if the response has a retriable error; any other error is a failure.
+pub(super) fn has_succeeded<T: Response>(response: &T) -> Result<bool, Failure> {
+    let mut errors = Vec::new();
+    response.visit_errors(&mut |code| errors.extend((code != 0).then_some(code)));
+    let is_retriable = |code: i16| ErrorCode::from_code(code).is_some_and(ErrorCode::is_retriable);
+    match errors.iter().find(|code| !is_retriable(**code)) {
+        Some(code) => Err(Failure::new(format!(
+            "{} failed with error code {code}",
+            T::KEY
+        ))),
+        None => Ok(errors.is_empty()),
+    }
+}
+
+/// A produce request that names partition 0 once for each batch. Chronik appends them all, in order.
+pub(super) fn produce_many(topic: &str, batches: Vec<Bytes>) -> m::ProduceRequest {
+    let entry = |batch| m::produce_request::PartitionProduceData {
+        index: 0,
+        records: Some(batch),
+    };
+    let mut request = produce_request(topic, 0, Bytes::new());
+    request.topic_data[0].partition_data = batches.into_iter().map(entry).collect();
+    request
+}
