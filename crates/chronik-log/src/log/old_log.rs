@@ -186,8 +186,8 @@ impl PartitionLog {
         let disk = &self.shared.env.disk;
         self.shared.journal.queue.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
-        let work = self.begin_checkpoint(Scope::Everything)?;
-        sync(&self.shared, work.as_slice()).await;
+        let mut work = self.begin_checkpoint(Scope::Everything)?;
+        sync(&self.shared, work.as_mut_slice()).await;
         let written = {
             let state = self.lock();
             state.check_busy()?;
