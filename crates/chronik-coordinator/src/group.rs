@@ -58,6 +58,8 @@ const EVENTS_MAX: usize = 64;
 const EVENT_MAX: usize = 512;
 /// The most of a client's own words in an event, in bytes.
 const WORDS_MAX: usize = 256;
+/// The first check for expired offsets comes early: the coordinator may move more often than the interval.
+const FIRST_EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// What a group of this id holds by itself, in bytes: its fields and its deadlines.
 pub(crate) fn group_weight(id: &str) -> usize {
@@ -328,7 +330,8 @@ impl Group {
         if self.members.len() > sh.settings.group_size_max {
             self.prepare_rebalance(sh, now, "the group is larger than group.max.size");
         }
-        let wait = self.share_of(sh, sh.settings.offsets_retention_check_interval);
+        let interval = sh.settings.offsets_retention_check_interval;
+        let wait = self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
         self.look_at_retention(sh, now, wait);
     }
 

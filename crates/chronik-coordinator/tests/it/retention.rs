@@ -217,6 +217,17 @@ fn offsets_expire_at_the_next_check_after_the_wall_clock_jumps_ahead() {
 }
 
 #[test]
+fn offsets_expire_although_the_coordinator_restarts_more_often_than_it_checks() {
+    let mut bench = Bench::new();
+    bench.commit(commit("orders", 0, 1));
+    bench.wall_jump = WEEK;
+    bench.restart();
+    assert_eq!(bench.fetch("orders", 0), 1);
+    bench.pass(seconds(60));
+    assert_eq!(bench.fetch("orders", 0), -1);
+}
+
+#[test]
 fn a_group_without_members_outlives_its_last_offset_until_the_next_check() {
     for is_topic_deleted in [false, true] {
         let mut bench = Bench::new();
