@@ -66,6 +66,9 @@ pub(crate) struct Args {
     /// For `aged`: the fraction of the full size, such as 0.1. No page is written
     #[arg(long, value_name = "FRACTION", conflicts_with_all = ["quick", "against_kafka"])]
     scale: Option<f64>,
+    /// For `aged`: the size of the large log alone, for a small disk. No page is written
+    #[arg(long, value_name = "MB", conflicts_with_all = ["quick", "against_kafka"])]
+    log_megabytes: Option<u32>,
     /// For `transactions` and `aged`: build nothing, and use target/debug/accept
     #[arg(long, requires = "binary")]
     no_build: bool,
@@ -79,10 +82,13 @@ pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
             || args.without_kafka
             || args.old_binary.is_some() =>
         {
-            return Err("`aged` takes only --scale, --binary and --no-build".to_owned());
+            let options = "--scale, --log-megabytes, --binary and --no-build";
+            return Err(format!("`aged` takes only {options}"));
         }
         AGED => aged(args)?,
-        _ if args.scale.is_some() => return Err("--scale is for `aged`".to_owned()),
+        _ if args.scale.is_some() || args.log_megabytes.is_some() => {
+            return Err("--scale and --log-megabytes are for `aged`".to_owned());
+        }
         TRANSACTIONS if !args.against_kafka => transactions::runner(args)?,
         _ if args.without_kafka || args.no_build => {
             return Err("--without-kafka and --no-build are for `transactions`".to_owned());
@@ -126,8 +132,10 @@ fn long(args: &Args) -> Result<Command, String> {
 fn aged(args: &Args) -> Result<Command, String> {
     let binary = build_for_foreign_load(args)?;
     let mut run = runs(AGED, "debug", Some(binary), "work-aged", None)?;
-    if let Some(scale) = args.scale {
-        run.args(["--quick", "--scale", &scale.to_string()]);
+    if args.scale.is_some() || args.log_megabytes.is_some() {
+        run.arg("--quick");
+        run.args(args.scale.map(|scale| format!("--scale={scale}")));
+        run.args(args.log_megabytes.map(|mb| format!("--log-megabytes={mb}")));
     } else {
         // The commit does not determine the binary, so no earlier result is reused.
         run.args(["--again", "--commit", &commit()?]);

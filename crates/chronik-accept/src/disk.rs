@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, fadvise, statvfs};
 
 use crate::{Failure, tools};
 
@@ -30,6 +30,12 @@ pub(crate) fn make_cold(folder: &Path) -> Result<(), Failure> {
             .map_err(|e| Failure::new(format!("{} stays in memory: {e}", path.display())))?;
     }
     Ok(())
+}
+
+/// The free bytes of the file system that has a folder.
+pub(crate) fn available_bytes(folder: &Path) -> Result<u64, Failure> {
+    let space = statvfs(folder).map_err(|e| Failure::io(folder.display())(e.into()))?;
+    Ok(space.f_bavail * space.f_frsize)
 }
 
 /// Bytes of all files below a folder.

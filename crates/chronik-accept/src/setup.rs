@@ -71,6 +71,8 @@ pub struct Setup {
     pub quick: bool,
     /// The fraction of its full size that the run `aged` builds, instead of the default of its form.
     pub scale: Option<f64>,
+    /// The size of that run's large log, if it is not to follow the scale.
+    pub log_megabytes: Option<u32>,
 }
 
 impl Setup {

@@ -60,6 +60,9 @@ struct Args {
     /// For `aged`: the fraction of the full size
     #[arg(long)]
     scale: Option<f64>,
+    /// For `aged`: the size of the large log, if it is not to follow the scale
+    #[arg(long)]
+    log_megabytes: Option<u32>,
     /// Fail on what this machine cannot do, instead of leaving it out
     #[arg(long)]
     strict: bool,
@@ -95,6 +98,7 @@ fn main() -> ExitCode {
         strict: args.strict,
         quick: args.compare.quick,
         scale: args.scale,
+        log_megabytes: args.log_megabytes,
     };
     if let Err(reason) = setup.clean().and_then(|()| setup.raise_loopback()) {
         eprintln!("{reason}");

@@ -16,15 +16,18 @@ mod saturator;
 mod sending;
 mod steady;
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use self::costs::Costs;
 use self::growth::Age;
+use self::sending::RETRY_PAUSE;
 use self::steady::Steady;
 use super::{Part, mib, millis};
 use crate::cli::Cli;
 use crate::cluster::{Cluster, NODES, System, View, index};
-use crate::load::connect;
+use crate::disk::available_bytes;
+use crate::load::{connect, in_time};
 use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
@@ -58,6 +61,8 @@ const WITNESS: i32 = 3;
 
 /// The default would take more than three minutes for the large log.
 const MOVE_BYTES_PER_SECOND: &str = "250000000";
+/// The three nodes share one disk, and the default would keep a GiB of it unused.
+const DISK_RESERVE_BYTES: &str = "67108864";
 const SCALE_MIN: f64 = 0.01;
 const SATURATED_START_MAX: Duration = Duration::from_secs(20);
 
@@ -79,8 +84,13 @@ fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failure> {
+    let (mut tenth, mut full) = (Age::at(scale / 10.0), Age::at(scale));
+    if let Some(megabytes) = setup.log_megabytes {
+        full.log_bytes = u64::from(megabytes) * 1_000_000;
+        tenth.log_bytes = full.log_bytes / 10;
+    }
+    check_disk_space(setup, full)?;
     let mut aged = Aged::start(setup, scale).await?;
-    let (tenth, full) = (Age::at(scale / 10.0), Age::at(scale));
     let mut outcome = Outcome::default();
     outcome.figure("full size", full.to_string());
 
@@ -109,12 +119,28 @@ async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failu
     Ok(outcome)
 }
 
+/// Fails at once instead of after minutes.
+fn check_disk_space(setup: &Setup, full: Age) -> Result<(), Failure> {
+    let (needed, available) = (full.disk_bytes(), available_bytes(&setup.work)?);
+    if needed <= available {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "the run needs {} of disk space, and {} has {}; free some, or lower --log-megabytes by {}",
+        mib(needed),
+        setup.work.display(),
+        mib(available),
+        (needed - available).div_ceil(2_000_000)
+    )))
+}
+
 impl<'a> Aged<'a> {
     async fn start(setup: &'a Setup, scale: f64) -> Result<Self, Failure> {
         let mut cluster = Cluster::of(setup, System::Chronik, "aged")?;
         for id in NODES {
             let launcher = cluster.nodes.launcher_mut(index(id));
             launcher.setting("chronik.moves.bytes.per.second", MOVE_BYTES_PER_SECOND);
+            launcher.setting("chronik.disk.reserve.bytes", DISK_RESERVE_BYTES);
             launcher.setting("auto.leader.rebalance.enable", "false");
         }
         cluster.start_all()?;
@@ -137,7 +163,7 @@ impl<'a> Aged<'a> {
         let gap = steady.take_gap().await?;
         costs.gap("writes to the partition with the producer ids", gap);
         self.restart_and_truncate(&steady, &mut costs).await?;
-        self.move_replicas(&mut costs)?;
+        self.move_replicas(&mut costs).await?;
         costs.gap("the moves", steady.take_gap().await?);
         Ok(costs)
     }
@@ -149,16 +175,23 @@ impl<'a> Aged<'a> {
 
     /// Waits until all replicas are in sync, and the preferred ones lead.
     async fn settle(&self) -> Result<(), Failure> {
-        self.cluster.whole().await?;
         let client = connect(self.cluster.address(WITNESS)).await?;
-        client.elect_leaders(false, None).await?;
         let leads = |view: &View| {
             let mut topics = [LARGE, PRODUCERS, LOCAL].into_iter();
             topics.all(|topic| view.leader(topic, 0) == Some(LEADER))
         };
-        let what = "the preferred replicas lead";
-        let led = self.cluster.until(what, |views| views.iter().all(leads));
-        led.await.map(drop)
+        self.cluster.whole().await?;
+        let led = async {
+            loop {
+                // An election may fail, or a busy node may lose its partitions again.
+                let elected = client.elect_leaders(false, None).await;
+                if self.cluster.whole().await?.iter().all(leads) && elected.is_ok() {
+                    return Ok(());
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        in_time("the preferred replicas to lead", led).await?
     }
 
     /// Starts [`LEADER`], and returns the time until it is ready.
@@ -171,6 +204,10 @@ impl<'a> Aged<'a> {
     /// The process of [`LEADER`].
     fn pid(&self) -> Result<u32, Failure> {
         Ok(self.cluster.nodes.node(index(LEADER))?.pid())
+    }
+
+    fn data_dir(&self, node: i32) -> PathBuf {
+        self.cluster.folder().join(format!("node-{node}"))
     }
 
     fn cli(&self) -> Cli<'a> {

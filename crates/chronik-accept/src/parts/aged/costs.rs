@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::parts::{mib, millis};
+use crate::setup::progress;
 use crate::{Outcome, Size};
 
 const GAP_MAX: Duration = Duration::from_secs(1);
@@ -60,6 +61,7 @@ impl Costs {
     /// Adds a cost that may grow like this, and has this noise floor.
     pub(super) fn add(&mut self, what: &'static str, rule: (Growth, Amount), amount: Amount) {
         let (growth, floor) = rule;
+        progress(format_args!("  {what}: {}", amount.text()));
         self.costs.push(Cost {
             what,
             growth,
@@ -70,6 +72,7 @@ impl Costs {
 
     /// Adds the longest gap of a producer during a step.
     pub(super) fn gap(&mut self, during: &'static str, gap: Duration) {
+        progress(format_args!("  gap during {during}: {}", millis(gap)));
         self.gaps.push((during, gap));
     }
 

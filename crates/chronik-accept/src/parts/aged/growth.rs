@@ -55,6 +55,18 @@ impl Age {
             groups: of(1e4),
         }
     }
+
+    /// An estimate of what the three nodes need at most.
+    pub(super) const fn disk_bytes(self) -> u64 {
+        const JOURNALS_AND_SATURATOR: u64 = 2000 * MIB;
+        // The records that are written to their partition for a measurement are included.
+        const PER_PRODUCER: u64 = 1500;
+        const PER_PARTITION: u64 = 72 << 10;
+        2 * self.log_bytes
+            + PER_PRODUCER * self.producers
+            + PER_PARTITION * self.partitions
+            + JOURNALS_AND_SATURATOR
+    }
 }
 
 impl fmt::Display for Age {

@@ -3,6 +3,7 @@
 //! A start loads every partition and the live producer state, so its costs are proportional to those.
 //! They must not depend on the size of a log.
 
+use std::fs::{DirEntry, read_dir};
 use std::time::{Duration, Instant};
 
 use chronik_client::Connection;
@@ -133,7 +134,7 @@ impl Aged<'_> {
                 let sent = Instant::now();
                 self.write_one(LOCAL).await?;
                 longest = longest.max(sent.elapsed());
-                if self.is_in_sync(LARGE).await? && self.is_in_sync(PRODUCERS).await? {
+                if self.is_in_sync(LARGE).await && self.is_in_sync(PRODUCERS).await {
                     return Ok::<_, Failure>(());
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -152,7 +153,8 @@ impl Aged<'_> {
         self.settle().await
     }
 
-    pub(super) fn move_replicas(&self, costs: &mut Costs) -> Result<(), Failure> {
+    /// The new replica of the large log replaces a removed one, so that the disk never holds three.
+    pub(super) async fn move_replicas(&self, costs: &mut Costs) -> Result<(), Failure> {
         progress("moves");
         let reassign = |topic, replicas: &str| {
             let begun = Instant::now();
@@ -163,24 +165,32 @@ impl Aged<'_> {
         let time = reassign(LOCAL, &WITNESS.to_string())?;
         costs.add("move of a small partition", (Constant, SECOND), time);
         reassign(LOCAL, &LEADER.to_string())?;
-        let time = reassign(LARGE, &format!("{LEADER},{FOLLOWER},{WITNESS}"))?;
-        costs.add(
-            "a third replica of the large log",
-            (Proportional, SECOND),
-            time,
-        );
+        let time = reassign(LARGE, &LEADER.to_string())?;
+        let what = "removal of a replica of the large log";
+        costs.add(what, (Constant, SECOND), time);
+        in_time("the removed replica's deletion", self.wait_for_deletion()).await?;
         let time = reassign(LARGE, &format!("{LEADER},{FOLLOWER}"))?;
-        costs.add("removal of that replica", (Constant, SECOND), time);
-        Ok(())
+        let what = "a new replica of the large log";
+        costs.add(what, (Proportional, SECOND), time);
+        self.settle().await
+    }
+
+    /// Waits until [`FOLLOWER`] has no directory of the large log, under any name.
+    async fn wait_for_deletion(&self) {
+        let is_large = |entry: DirEntry| entry.file_name().to_string_lossy().starts_with(LARGE);
+        let data_dir = self.data_dir(FOLLOWER);
+        while (read_dir(&data_dir).into_iter().flatten().flatten()).any(is_large) {
+            tokio::time::sleep(10 * RETRY_PAUSE).await;
+        }
     }
 
     /// Returns the time until the node is ready.
     pub(super) async fn restart_saturated(&mut self) -> Result<Duration, Failure> {
         progress("restart beside a saturating load");
-        let file_bytes = self.scaled(256 * MIB, 32 * MIB);
+        let file_bytes = self.scaled(128 * MIB, 32 * MIB);
         let saturator = Saturator::start(self.cluster.folder(), file_bytes)?;
         self.cluster.kill(LEADER)?;
-        make_cold(&self.cluster.folder().join(format!("node-{LEADER}")))?;
+        make_cold(&self.data_dir(LEADER))?;
         let time = self.start_leader()?;
         drop(saturator);
         self.settle().await?;
@@ -191,12 +201,13 @@ impl Aged<'_> {
         Ok(Bytes(BytesRead::of(self.pid()?)?.by_calls))
     }
 
-    async fn is_in_sync(&self, topic: &str) -> Result<bool, Failure> {
-        let view = View::of_topic(self.cluster.address(WITNESS), topic).await?;
-        Ok(view
-            .partitions
-            .values()
-            .all(|led| led.in_sync == led.replicas))
+    async fn is_in_sync(&self, topic: &str) -> bool {
+        let view = View::of_topic(self.cluster.address(WITNESS), topic).await;
+        view.is_ok_and(|view| {
+            view.partitions
+                .values()
+                .all(|led| led.in_sync == led.replicas)
+        })
     }
 
     /// Writes a record with acks=1 as soon as a leader takes it. Returns its offset.

@@ -10,9 +10,8 @@ use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::costs::{Amount, Costs, Growth};
 use super::growth::transactional_id;
-use super::sending::{RETRY_PAUSE, has_succeeded};
-use super::{Aged, LARGE, LEADER, PRODUCERS, WITNESS};
-use crate::cluster::View;
+use super::sending::{RETRY_PAUSE, current_view, has_succeeded};
+use super::{Aged, LARGE, LEADER, PRODUCERS};
 use crate::requests::{GIVE_UP, metadata_request};
 use crate::{Failure, committed};
 
@@ -79,7 +78,7 @@ impl Aged<'_> {
     }
 
     async fn query_coordinators(&self, costs: &mut Costs) -> Result<(), Failure> {
-        let view = View::ask(self.cluster.address(WITNESS)).await?;
+        let view = current_view(&self.cluster).await?;
         let coordinator = |topic, name: &str| {
             let leader = view.leader(topic, committed::shard_of(name));
             leader.ok_or_else(|| Failure::new(format!("{name} has no coordinator")))

@@ -58,7 +58,7 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
         let request = Arc::new(request);
         let (mut pending, mut progressed) = (numbers.collect::<Vec<_>>(), Instant::now());
         while !pending.is_empty() {
-            let (view, count) = (View::ask(cluster.address(WITNESS)).await?, pending.len());
+            let (view, count) = (current_view(cluster).await?, pending.len());
             let mut by_leader: BTreeMap<_, Vec<u64>> = BTreeMap::new();
             for number in pending {
                 let (topic, partition) = (self.place)(number);
@@ -91,6 +91,17 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
             }
         }
         Ok(())
+    }
+}
+
+/// The metadata of all topics, as soon as [`WITNESS`] responds.
+pub(super) async fn current_view(cluster: &Cluster) -> Result<View, Failure> {
+    let begun = Instant::now();
+    loop {
+        match View::ask(cluster.address(WITNESS)).await {
+            Err(_) if begun.elapsed() < GIVE_UP => tokio::time::sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
     }
 }
 
