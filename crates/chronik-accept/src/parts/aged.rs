@@ -42,7 +42,8 @@ pub(super) const NOTES: &str = "\
 Three nodes share one machine. The large log and the partition with the producer ids have two replicas,
 and all others three. Each cost is given at a tenth of the size and at full size; those of a restart also
 with only the large log at full size. A constant cost may double. A cost that is proportional to what is
-listed, loaded or moved may double per item. A cost below its noise floor counts as that floor.
+listed, loaded or moved may double per item, plus twice its noise floor. A constant cost below its floor
+counts as that floor.
 
 ";
 

@@ -34,6 +34,14 @@ impl Amount {
         }
     }
 
+    fn plus(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Time(a), Self::Time(b)) => Self::Time(a + b),
+            (Self::Bytes(a), Self::Bytes(b)) => Self::Bytes(a + b),
+            _ => unreachable!("a cost and its floor have the same unit"),
+        }
+    }
+
     fn text(self) -> String {
         match self {
             Self::Time(time) => millis(time),
@@ -90,15 +98,19 @@ impl Costs {
 /// Adds a row for each cost and gap. `with_log` has only some of them.
 pub(super) fn judge(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: [&Costs; 3]) {
     for cost in &tenth.costs {
-        let base = cost.amount.max(cost.floor);
+        let doubled = cost.amount.max(cost.floor).limit(2, size);
+        // The floor is noise, which does not grow with the number of items.
+        let per_item = cost.amount.limit(20, size).plus(cost.floor.limit(2, size));
         let (with_log, full) = (with_log.amount_of(cost.what), full.amount_of(cost.what));
-        let (factor, target) = match (cost.growth, with_log) {
-            (Growth::Constant, _) => (2, "at most twice"),
-            (Growth::Proportional, None) => (20, "at most twice per item"),
-            (Growth::Proportional, Some(_)) => (20, "at most twice with the log, and per item"),
+        let (limit, target) = match (cost.growth, with_log) {
+            (Growth::Constant, _) => (doubled, "at most twice"),
+            (Growth::Proportional, None) => (per_item, "at most twice per item"),
+            (Growth::Proportional, Some(_)) => {
+                (per_item, "at most twice with the log, and per item")
+            }
         };
-        let is_met = with_log.is_none_or(|amount| amount <= base.limit(2, size))
-            && full.is_some_and(|amount| amount <= base.limit(factor, size));
+        let is_met = with_log.is_none_or(|amount| amount <= doubled)
+            && full.is_some_and(|amount| amount <= limit);
         let target = format!("{target}; floor {}", cost.floor.text());
         let measured = describe([Some(cost.amount), with_log, full]);
         outcome.judge(cost.what, target, measured, is_met);
@@ -138,8 +150,9 @@ mod tests {
     fn a_cost_may_double_from_its_floor_and_a_proportional_one_must_not_grow_with_the_log() {
         assert!(is_met(Growth::Constant, [1, 20, 20]));
         assert!(!is_met(Growth::Constant, [1, 1, 21]));
-        assert!(is_met(Growth::Proportional, [100, 200, 2000]));
+        assert!(is_met(Growth::Proportional, [100, 200, 2020]));
         assert!(!is_met(Growth::Proportional, [100, 201, 1000]));
-        assert!(!is_met(Growth::Proportional, [100, 100, 2001]));
+        assert!(!is_met(Growth::Proportional, [100, 100, 2021]));
+        assert!(!is_met(Growth::Proportional, [1, 1, 41]));
     }
 }

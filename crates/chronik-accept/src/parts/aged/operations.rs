@@ -37,8 +37,8 @@ impl Aged<'_> {
         let (bytes, pid) = (self.scaled(216_000_000, 8 * MIB), self.pid()?);
         let before = (bytes_written(pid)?, Cpu::of(pid)?);
         self.append(PRODUCERS, bytes, -1).await?;
-        // A record is written to its segment, and may be written to the journal too.
-        let floor = Bytes(JOURNAL_FILE_BYTES.max(2 * bytes));
+        // Twice this allows for each record in its segment and in the journal, and for a new journal file.
+        let floor = Bytes(bytes + JOURNAL_FILE_BYTES / 2);
         let what = "bytes written for records to the partition with the producer ids";
         costs.add(
             what,
