@@ -310,3 +310,12 @@ fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
     let problems = json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
     assert!(problems.contains("node 1 is not ready ("), "{problems}");
 }
+
+#[test]
+fn a_slow_start_logs_its_stage_and_progress() {
+    let mut cluster = Cluster::new();
+    cluster.launch(1);
+    let line = cluster.node(1).wait_for_line("event=\"start_progress\"");
+    assert!(line.contains("still starting; "), "{line}");
+    assert!(line.contains(" logs_done=0 logs_total=0"), "{line}");
+}
