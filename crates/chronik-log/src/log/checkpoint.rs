@@ -370,7 +370,6 @@ impl PartitionLog {
             && !(state.names_dirty && state.dir_made)
             && state.segments.range(first..).all(|segment| !segment.dirty)
             && !state.is_checkpoint_partial
-            && !state.compaction_awaits_snapshot()
             && state.assigned == covered;
         if clean || state.gate == Gate::Deleted {
             state.listed_dirty = false;

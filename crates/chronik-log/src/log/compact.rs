@@ -174,14 +174,22 @@ impl PartitionLog {
     }
 
     /// Whether it should be compacted; `stable` is the high watermark (exclusive).
-    pub(crate) fn cleanability(&self, stable: Offset, standing: ReplicaStanding) -> Cleanability {
-        let state = self.lock();
+    pub(crate) fn cleanability(
+        self: &Arc<Self>,
+        stable: Offset,
+        standing: ReplicaStanding,
+    ) -> Cleanability {
+        let mut state = self.lock();
         let gone = matches!(state.gate, Gate::Deleted | Gate::Offline);
         if gone || !state.config.cleanup_compact || state.cleaning.uncleanable.is_some() {
             return Cleanability::Not;
         }
         let limits = state.limits(stable, self.now_ms());
+        state.snapshots.note_committed(stable);
         let facts = state.facts();
+        if state.lacks_roll_snapshot() {
+            self.request_snapshot_if_dirty(&mut state, &facts, &limits);
+        }
         let dirty = measure(&facts, &limits, false);
         let expiry = state.tombstone_expiry(standing, &facts, &limits, &dirty);
         match (decide(&facts, &limits), expiry) {
@@ -193,6 +201,26 @@ impl PartitionLog {
                 wants_checkpoint: false,
             },
             (Decision::Nothing, Expiry::Never) => Cleanability::Not,
+        }
+    }
+
+    /// Requests the producer snapshot that closed segments wait for, once they are worth a compaction.
+    fn request_snapshot_if_dirty(
+        self: &Arc<Self>,
+        state: &mut State,
+        segments: &[Facts],
+        limits: &Limits,
+    ) {
+        let settle = |segment: &Facts| Facts {
+            settled: true,
+            ..*segment
+        };
+        let settled: Vec<_> = segments.iter().map(settle).collect();
+        if let Decision::Clean(dirty) = decide(&settled, limits) {
+            self.list_dirty(state);
+            if state.snapshots.require_to_cover(dirty.end) {
+                self.shared.housekeeper.request_checkpoint();
+            }
         }
     }
 
@@ -270,6 +298,7 @@ impl PartitionLog {
         if state.gate != Gate::Open || !may {
             return None;
         }
+        state.snapshots.note_committed(stable);
         let end = state.end_of_aborted_max();
         let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
         // A larger rewritten segment would not fit into the disk's reserve.

@@ -43,11 +43,16 @@ impl PartitionLog {
             // Recovery writes journaled appends again, which makes them look new.
             false => state.snapshots.require_if_older(oldest),
         };
-        if needs_checkpoint || state.compaction_awaits_snapshot() {
+        if needs_checkpoint {
             self.list_dirty(&mut state);
             self.shared.housekeeper.request_checkpoint();
         }
         true
+    }
+
+    /// Whether the log has so many producers that they may expire early.
+    pub(crate) fn has_many_producers(&self) -> bool {
+        self.has_large_producer_state(&self.lock())
     }
 
     /// Returns whether every producer was checked.

@@ -51,6 +51,7 @@ impl PartitionLog {
             if state.gate != Gate::Open {
                 return Ok(Retained::default());
             }
+            state.snapshots.note_committed(upto);
             let expired = state.expired(now, upto);
             let mut retained = Retained {
                 freed: expired.freed,

@@ -3,7 +3,8 @@
 //! A small state is written under the log's lock: at each roll, and with the indexes at checkpoints. A
 //! large one is written only by the housekeeper's checkpoints, without the lock (`large`), and only
 //! once [`AMORTIZATION`] times its size was appended. No acknowledgement waits for it. Instead, a closed
-//! segment is neither deleted nor compacted before a snapshot has its producers.
+//! segment is neither deleted nor compacted before a snapshot has its producers. That snapshot must be
+//! committed, because a truncation removes those above it.
 //!
 //! The first snapshot of each segment stays with it, so a truncation replays about one segment. Of the
 //! others, only the newest two stay.
@@ -42,9 +43,11 @@ pub(super) struct Snapshots {
     is_required: bool,
     /// Those below may have wrong transactions, and do not stay with their segments.
     pub(super) outdated_below: Offset,
-    /// Set once a roll has written no snapshot. A restart finds one at this offset or later, unless the
-    /// disk was too full for it.
+    /// Set once a roll has written no snapshot. A restart or a truncation finds one at this offset,
+    /// unless the disk was too full for it.
     covered_upto: Option<Offset>,
+    /// The durable ones above `covered_upto`, which are not known to be committed.
+    uncommitted: BTreeSet<Offset>,
     /// The files that pruning has not decided on. `None` until the directory was listed.
     undecided: Option<BTreeSet<Offset>>,
     /// The newest one that pruning has left with its segment.
@@ -71,14 +74,34 @@ impl Snapshots {
         self.covered_upto.is_none_or(|upto| end <= upto)
     }
 
-    /// Requires a snapshot unless one covers the batches below `end`.
-    pub(super) fn require_to_cover(&mut self, end: Offset) {
-        self.is_required |= !self.covers(end);
+    /// Whether that holds already, or will once a durable snapshot is committed.
+    fn will_cover(&self, end: Offset) -> bool {
+        self.covers(end) || self.uncommitted.last().is_some_and(|at| end <= *at)
+    }
+
+    /// Requires a snapshot unless one will cover the batches below `end`. Returns whether none was
+    /// required before.
+    pub(super) fn require_to_cover(&mut self, end: Offset) -> bool {
+        !self.will_cover(end) && !std::mem::replace(&mut self.is_required, true)
+    }
+
+    /// No truncation goes below `high_watermark`.
+    pub(super) fn note_committed(&mut self, high_watermark: Offset) {
+        if let Some(at) = self.uncommitted.range(..=high_watermark).next_back() {
+            self.cover(*at);
+        }
+    }
+
+    fn note_durable(&mut self, taken_at: Offset) {
+        if !self.covers(taken_at) {
+            self.uncommitted.insert(taken_at);
+        }
     }
 
     /// The batches below `end` may go.
     pub(super) fn cover(&mut self, end: Offset) {
         self.covered_upto = self.covered_upto.map(|upto| upto.max(end));
+        self.uncommitted.retain(|at| *at > end);
     }
 
     /// A start, a truncation or a reset has left a newest snapshot of this size.
@@ -128,9 +151,7 @@ impl PartitionLog {
         let is_large = self.is_large_snapshot(size);
         let is_amortized = state.snapshots.appended_bytes / AMORTIZATION >= size.max(interval);
         let is_closing = self.shared.is_closing.load(Ordering::Relaxed);
-        let is_due = state.snapshots.is_required
-            || state.compaction_awaits_snapshot()
-            || (is_large && (is_amortized || is_closing));
+        let is_due = state.snapshots.is_required || (is_large && (is_amortized || is_closing));
         match (is_due, is_large) {
             (true, true) if scope == Scope::Commit => {
                 self.shared.housekeeper.request_checkpoint();
@@ -148,9 +169,6 @@ impl PartitionLog {
         if self.is_large_snapshot(state.snapshot_size()) {
             let base = state.segments.back().map(|closed| closed.base);
             state.snapshots.covered_upto = state.snapshots.covered_upto.or(base);
-            if state.config.cleanup_compact {
-                self.shared.housekeeper.request_checkpoint();
-            }
         } else if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
             state.note_snapshot(snapshot.2);
             state.rolled_snapshot = Some(snapshot);
@@ -161,8 +179,16 @@ impl PartitionLog {
     /// Called after the producer state was rebuilt, because earlier rolls may have written no snapshot.
     pub(super) fn limit_deletion_to_snapshot(&self, state: &mut State) {
         if state.snapshots.covered_upto.is_some() || self.is_large_snapshot(state.snapshot_size()) {
-            state.snapshots.covered_upto = Some(state.synced_snapshot.unwrap_or(Offset::ZERO));
+            state.snapshots.covered_upto = Some(Offset::ZERO);
+            let synced = state.synced_snapshot.unwrap_or(Offset::ZERO);
+            state.snapshots.note_durable(synced);
         }
+    }
+
+    /// Lets retention delete the segments that wait for a snapshot up to `high_watermark`. For a
+    /// follower, whose retention is given a lower offset.
+    pub fn note_committed(&self, high_watermark: Offset) {
+        self.lock().snapshots.note_committed(high_watermark);
     }
 
     fn is_large_snapshot(&self, size: u64) -> bool {
@@ -200,7 +226,8 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Removes the snapshots below the newest synced one, except for those that stay with a segment.
+    /// Removes the snapshots below the newest synced one and below the one that covers the closed
+    /// segments, except for those that stay with a segment.
     fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
         // The newest that is synced stays: should a crash tear those after it, it is used.
         // Recovery keeps none beyond the point that it finds in the journal.
@@ -216,7 +243,8 @@ impl PartitionLog {
                 listed
             }
         };
-        let newer = older.split_off(&synced);
+        let covered_upto = state.snapshots.covered_upto;
+        let newer = older.split_off(&covered_upto.map_or(synced, |upto| upto.min(synced)));
         for taken_at in older {
             if state.stays_with_segment(taken_at) {
                 state.snapshots.last_kept = Some(taken_at);
@@ -289,19 +317,14 @@ impl State {
     pub(super) fn note_journaled_snapshot(&mut self) {
         let usable = self.journaled_point.offset;
         if let Some(synced) = self.synced_snapshot.filter(|at| *at <= usable) {
-            self.snapshots.cover(synced);
+            self.snapshots.note_durable(synced);
         }
-    }
-
-    /// Whether a compacted log has a closed segment that waits for a snapshot.
-    pub(super) fn compaction_awaits_snapshot(&self) -> bool {
-        self.config.cleanup_compact && self.lacks_roll_snapshot()
     }
 
     /// Whether a closed segment has producers that no durable snapshot has.
     pub(super) fn lacks_roll_snapshot(&self) -> bool {
         let active = self.segments.back();
-        active.is_some_and(|active| !self.snapshots.covers(active.base))
+        active.is_some_and(|active| !self.snapshots.will_cover(active.base))
     }
 
     /// Whether a snapshot is the first of its segment. Where snapshots are larger than segments only

@@ -1,13 +1,16 @@
 //! Expires the idle producers of all logs, and keeps their state within its memory budget.
 //!
-//! No producer is refused, and none that may still retry is removed (I7). Over the budget, the
-//! expiration is halved until the state fits, but not below [`EXPIRATION_MS_MIN`].
+//! No producer is refused. Over the budget, the expiration of the logs with a large producer state is
+//! halved until the state fits, but not below [`EXPIRATION_MS_MIN`]. Only on those logs can a retry
+//! within `producer.id.expiration.ms` be stored twice (I7).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use chronik_io::task::blocking;
 
 use super::LogManager;
+use crate::log::PartitionLog;
 
 /// Thirty times the default of `delivery.timeout.ms`.
 const EXPIRATION_MS_MIN: u64 = 3_600_000;
@@ -18,14 +21,19 @@ impl LogManager {
     /// Expires the idle producers of all logs. The caller does so at intervals.
     pub async fn expire_producers(&self) {
         let mut expiration_ms = self.upkeep().producer_expiration_ms;
-        self.expire_producers_after(expiration_ms).await;
+        expire_after(self.all(), expiration_ms).await;
         let (before, budget) = self.producer_memory();
+        if before <= budget {
+            return;
+        }
+        let all = self.all().into_iter();
+        let large: Vec<_> = blocking(|| all.filter(|log| log.has_many_producers()).collect()).await;
         while self.producer_memory().0 > budget && expiration_ms > EXPIRATION_MS_MIN {
             expiration_ms = (expiration_ms / 2).max(EXPIRATION_MS_MIN);
-            self.expire_producers_after(expiration_ms).await;
+            expire_after(large.clone(), expiration_ms).await;
         }
         let freed = before.saturating_sub(self.producer_memory().0);
-        if before > budget && freed > 0 {
+        if freed > 0 {
             tracing::warn!(
                 event = "producers_expired_early",
                 idle_ms = expiration_ms,
@@ -42,18 +50,18 @@ impl LogManager {
         let budget = shared.options.producer_memory_bytes;
         (shared.producer_memory.bytes(), budget)
     }
+}
 
-    /// On the thread pool, because a log's lock may wait for the disk.
-    async fn expire_producers_after(&self, expiration_ms: u64) {
-        let mut unfinished = VecDeque::from(self.all());
-        while !unfinished.is_empty() {
-            let count = unfinished.len().min(LOGS_PER_STEP);
-            let mut logs: Vec<_> = unfinished.drain(..count).collect();
-            let step = move || {
-                logs.retain(|log| !log.expire_producers(expiration_ms));
-                logs
-            };
-            unfinished.extend(blocking(step).await);
-        }
+/// On the thread pool, because a log's lock may wait for the disk.
+async fn expire_after(logs: Vec<Arc<PartitionLog>>, expiration_ms: u64) {
+    let mut unfinished = VecDeque::from(logs);
+    while !unfinished.is_empty() {
+        let count = unfinished.len().min(LOGS_PER_STEP);
+        let mut logs: Vec<_> = unfinished.drain(..count).collect();
+        let step = move || {
+            logs.retain(|log| !log.expire_producers(expiration_ms));
+            logs
+        };
+        unfinished.extend(blocking(step).await);
     }
 }

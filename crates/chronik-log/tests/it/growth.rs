@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
+use chronik_io::fs::{Disk, OpenMode};
 use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog};
 use chronik_protocol::Codec;
 use chronik_types::{Durability, Offset, Timestamp};
 
-use crate::compact::{clean, compacted, keyed};
+use crate::compact::{compacted, keyed};
 use crate::support::*;
 
 const NOW: i64 = 1_700_000_000_000;
@@ -73,6 +73,14 @@ async fn apply_retention(manager: &LogManager, log: &Arc<PartitionLog>) {
         manager.checkpoint().await.unwrap();
         log.apply_retention(now, end).await.unwrap();
     }
+}
+
+/// Appends 31 batches, which are enough for the checkpoint to write a snapshot of 300 producers.
+async fn write_until_snapshot(manager: &LogManager, log: &Arc<PartitionLog>) {
+    for _ in 0..31 {
+        write(log, 1, &[7; 3900]);
+    }
+    manager.checkpoint().await.unwrap();
 }
 
 fn files_of(world: &SimWorld, suffix: &str) -> usize {
@@ -170,17 +178,74 @@ async fn appends_continue_while_a_large_snapshot_is_written_and_a_truncation_dis
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_compacted_log_gets_the_snapshot_of_a_roll_from_the_next_checkpoint() {
+async fn a_compacted_log_gets_a_large_snapshot_only_when_it_is_worth_compacting() {
     for class in CLASSES {
-        let (world, manager, log) = with_many_producers(class, compacted()).await;
-        let record = ("key".to_owned(), Some("x".repeat(3900)));
-        append(&log, keyed(Codec::None, None, &[record])).unwrap();
-        manager.checkpoint().await.unwrap();
-        clean(&manager).await.unwrap();
+        let world = SimWorld::new();
+        let options = LogManagerOptions {
+            cleaner_enable: true,
+            ..small_limits()
+        };
+        let (manager, _) = world.open_with(options).await;
+        let log = manager.create(key("t", 0), class, compacted()).unwrap();
+        for id in 0..300 {
+            send(&log, id, 1);
+        }
+        let roll = async || {
+            let record = ("key".to_owned(), Some("x".repeat(3900)));
+            append(&log, keyed(Codec::None, None, &[record])).unwrap();
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            world.disk.counters("*.snapshot*").writes
+        };
+        let writes = roll().await;
         assert_eq!(log.compaction().cleaned_offset, Offset::new(300));
+        assert_eq!((roll().await, roll().await), (writes, writes));
         let (_manager, log) = restart(&world, manager).await;
         assert!(send(&log, 0, 1) && send(&log, 299, 1));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_a_truncation_may_remove_lets_no_segment_go() {
+    let (_world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+    write(&log, 1, &[7; 3900]);
+    let (now, committed) = (Timestamp::from_millis(NOW), log.offsets().log_end);
+    write(&log, 1, b"uncommitted");
+    log.set_log_start(Offset::new(300)).await.unwrap();
+    let segments = log.segments().len();
+    for _ in 0..3 {
+        log.apply_retention(now, committed).await.unwrap();
+        manager.checkpoint().await.unwrap();
+    }
+    assert_eq!(log.segments().len(), segments);
+    log.truncate(committed).await.unwrap();
+    apply_retention(&manager, &log).await;
+    assert_eq!(log.segments()[0].base_offset, Offset::new(300));
+
+    // Later snapshots do not replace the one that the deletion has relied on.
+    for _ in 0..3 {
+        write_until_snapshot(&manager, &log).await;
+    }
+    log.truncate(committed).await.unwrap();
+    assert!(send(&log, 0, 1) && send(&log, 299, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_snapshot_lets_no_segment_go() {
+    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+    write_until_snapshot(&manager, &log).await;
+    write(&log, 1, b"value");
+    manager.checkpoint().await.unwrap();
+    let path = format!("/data/t-0/{:020}.snapshot", 331);
+    let file = world.disk.open(Path::new(&path), OpenMode::ReadWrite);
+    let file = file.unwrap();
+    file.set_len(100).unwrap();
+    file.sync().await.unwrap();
+    let (manager, log) = restart(&world, manager).await;
+    log.set_log_start(Offset::new(300)).await.unwrap();
+    apply_retention(&manager, &log).await;
+    assert_eq!(log.segments()[0].base_offset, Offset::new(300));
+    let (_manager, log) = restart(&world, manager).await;
+    assert!(send(&log, 0, 1) && send(&log, 299, 1));
 }
 
 #[tokio::test(start_paused = true)]

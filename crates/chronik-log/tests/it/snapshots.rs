@@ -151,7 +151,7 @@ async fn the_snapshots_of_many_producers_cost_a_fraction_of_the_appended_bytes()
             send(&log, 0, sequence, 10_000);
             manager.flush().await;
         }
-        let written = world.disk.counters("*.snapshot").bytes_written;
+        let written = world.disk.counters("*.snapshot*").bytes_written;
         assert!(written > 0 && written <= log.size_bytes() / 8, "{written}");
         drop((manager, log));
         world.disk.crash_losing_unsynced();

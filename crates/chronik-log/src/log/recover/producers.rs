@@ -86,8 +86,9 @@ impl PartitionLog {
         // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
         // may be of a roll after that.
         let mut passed = rebuilt.snapshots.range(..state.recovery_point.offset);
-        state.synced_snapshot = passed.next_back().copied();
         state.snapshot_at = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
+        // One above the snapshot that was used is corrupt.
+        state.synced_snapshot = passed.next_back().copied().min(state.snapshot_at);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_replaced(size);
         state
@@ -131,7 +132,10 @@ impl PartitionLog {
         // Compaction and retention remove indexes together with the aborted records.
         let floor = cleaned.max(start);
         let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
-        let from = used.map_or(start, |(taken_at, _)| taken_at);
+        // Segments below the log's start may still wait for a snapshot that has their producers.
+        let first_base = access.with(|state| state.segments.front().map(|first| first.base));
+        let oldest = first_base.map_or(start, |base| base.min(start));
+        let from = used.map_or(oldest, |(taken_at, _)| taken_at);
         let (tail, tail_bytes) = self.replay(access, snapshot.producers, from..end)?;
         let outdated_below = access.with(|state| state.snapshots.outdated_below);
         let is_outdated = used.is_some() && taken_at < outdated_below;

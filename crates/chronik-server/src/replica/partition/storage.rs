@@ -109,6 +109,7 @@ impl Partition {
     /// Deletes committed segments that retention does not keep. A follower deletes only those below
     /// its log start offset, which the leader sets.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
+        self.log.note_committed(self.high_watermark());
         let upto = match self.positions(None) {
             Ok(positions) => positions.high_watermark,
             Err(_) => self.log.offsets().log_start,
