@@ -147,7 +147,10 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
         return None;
     }
     if command.has_subcommands() {
-        return Some(format!("the command is `chronik {}`", meant(root, args)?));
+        return Some(format!(
+            "write `chronik {}`, then its options",
+            meant(root, args)?
+        ));
     }
     let unknown = error.get(ContextKind::InvalidArg)?.to_string();
     match (args.get(1)?.to_str()?, command.get_name(), unknown.as_str()) {

@@ -66,6 +66,11 @@ pub fn decode_secret(bytes: &[u8]) -> Result<String, NotText> {
     Ok(secret.trim_end_matches(['\r', '\n']).to_owned())
 }
 
+/// Whether a secret has white space that its author probably cannot see. It still counts as part of it.
+pub fn has_stray_white_space(secret: &str) -> bool {
+    secret.trim() != secret || secret.contains(['\r', '\n'])
+}
+
 /// The text of a configuration file, with line feeds as line ends. Invalid UTF-8 is read as ISO 8859-1,
 /// which is the encoding of Java properties.
 pub fn decode_config(bytes: &[u8]) -> Result<String, NotText> {
@@ -81,6 +86,13 @@ pub fn decode_config(bytes: &[u8]) -> Result<String, NotText> {
         Some(at) => Err(NotText::after(&text.as_bytes()[..at], "UTF-8")),
         None => Ok(text),
     }
+}
+
+/// Whether bytes are mostly ASCII in UTF-16 of either byte order.
+pub fn resembles_utf16(bytes: &[u8]) -> bool {
+    let pairs = bytes.as_chunks::<2>().0;
+    let is_ascii = |pair: &&[u8; 2]| matches!(pair, [0, b' '..=b'~'] | [b' '..=b'~', 0]);
+    pairs.len() >= 2 && pairs.iter().filter(is_ascii).count() * 2 > pairs.len()
 }
 
 /// Whether a character is a sign of binary data. Escape is not, because logs have colour codes.
@@ -133,6 +145,8 @@ mod tests {
     #[test]
     fn a_secret_keeps_its_spaces_and_a_nul_that_is_no_utf_16() {
         assert_eq!(decode_secret(b" a b \n").unwrap(), " a b ");
+        let stray = ["a b", "a ", " a", "a\nb"].map(has_stray_white_space);
+        assert_eq!(stray, [false, true, true, true]);
         assert_eq!(decode_secret(b"a\0bcde").unwrap(), "a\0bcde");
     }
 

@@ -52,7 +52,7 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
 /// The user name and the password, for which it prompts if necessary.
 pub(crate) fn credentials(settings: &Settings) -> Result<(String, Secret), Failure> {
     let user = settings.get(USERNAME);
-    let user = user.ok_or_else(|| usage("a SASL login needs --sasl-username NAME"))?;
+    let user = user.ok_or_else(|| usage("a SASL login needs --sasl-username NAME, or a username in sasl.jaas.config of --command-config"))?;
     let password = match secret::from_settings(settings, PASSWORD, PASSWORD_FILE)? {
         Some(password) => Some(password),
         None => secret::prompt(&format!("Password of {}: ", printable(user)))?,

@@ -4,7 +4,7 @@ use std::env::VarError;
 use std::io::{self, IsTerminal as _};
 
 use chronik_client::Secret;
-use chronik_io::text::decode_secret;
+use chronik_io::text::{decode_secret, has_stray_white_space};
 
 use super::super::load_test::usage;
 use super::super::output::note;
@@ -24,6 +24,11 @@ pub(super) fn warn_if_world_readable(path: &str) {
 pub(crate) fn from_file(path: &str) -> Result<Secret, Failure> {
     let text = text_file::read(path, decode_secret).map_err(usage)?;
     warn_if_world_readable(path);
+    if has_stray_white_space(&text) {
+        note(&format!(
+            "chronik: warning: the secret in {path} has several lines, or white space at an end; all of it counts"
+        ));
+    }
     match text.as_str() {
         "" => Err(usage(format!("{path} is empty"))),
         text => Ok(Secret::new(text)),

@@ -106,7 +106,7 @@ impl JsonObjects {
     fn close(&mut self, number: u64, rest: &[u8]) -> Result<Found, (Place, String)> {
         let mut text = std::mem::take(&mut self.text);
         text.extend_from_slice(rest);
-        if self.first_line == number {
+        if self.first_line == number && !text.contains(&b'\r') {
             return Ok((Place::Line(number), Ok(text)));
         }
         // Removing the white space first could join two tokens into a valid one.
@@ -185,6 +185,7 @@ mod tests {
             "line 7: {}",
         ];
         assert_eq!(split(input), expected);
+        assert_eq!(split("{\r \"key\": 1\r}\r"), [r#"line 1: {"key":1}"#]);
     }
 
     #[test]

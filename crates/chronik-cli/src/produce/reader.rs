@@ -4,7 +4,7 @@
 
 use std::io;
 
-use chronik_io::text::Lines;
+use chronik_io::text::{Lines, resembles_utf16};
 use tokio::sync::mpsc;
 
 use super::input::{Input, LineFormat, Place};
@@ -12,6 +12,8 @@ use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
 const PIECES_AT_ONCE: usize = 1000;
+/// So many lines are checked for signs of another format.
+const CHECKED_LINES: u64 = 10;
 
 /// Starts the thread, which sends as many pieces at once as it has without waiting. It ends with its
 /// input, at the first fault, or when the receiver is dropped.
@@ -49,20 +51,18 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
         Ok(lines) => lines,
         Err(error) => return drop(sender.blocking_send(vec![unreadable(1, error)])),
     };
-    if lines.has_unused_mark() && objects.is_none() {
-        note(
-            "chronik: warning: the input begins like UTF-16, but its first line is not recognised as text; the bytes are produced unchanged",
-        );
-    }
+    let mut has_warned = false;
     let mut pieces = Vec::new();
     for number in 1.. {
         match (lines.next_line(), &mut objects) {
             (Ok(Some(line)), Some(objects)) => objects.push(number, &line, &mut pieces),
             (Ok(Some(line)), None) => {
-                if number == 1 && matches!(line.trim_ascii(), b"{" | b"[") {
-                    note(
-                        "chronik: warning: the input looks like indented JSON, and each line becomes a record; for one record, pass --file PATH",
-                    );
+                if number <= CHECKED_LINES
+                    && !has_warned
+                    && let Some(warning) = warning(number, &line, lines.has_unused_mark())
+                {
+                    has_warned = true;
+                    note(&format!("chronik: warning: {warning}"));
                 }
                 pieces.push((Place::Line(number), Ok(line)));
             }
@@ -82,4 +82,41 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
         }
     }
     let _ = sender.blocking_send(pieces);
+}
+
+/// Why the lines of the input may not be the records that the user means. They are produced anyway.
+fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static str> {
+    if has_unused_mark || resembles_utf16(line) {
+        return Some(
+            "the input resembles UTF-16, but its first line is not recognised as text; the bytes are produced unchanged. If it is text, save it as UTF-8",
+        );
+    }
+    match str::from_utf8(line).ok().filter(|_| number == 1)?.trim() {
+        "{" | "[" => Some(
+            "the input looks like indented JSON, and each line becomes a record; for one record, pass --file PATH",
+        ),
+        text if text.contains('\r') && !text.contains('\0') => Some(
+            "a carriage return without a line feed does not end a record; if it should, save the input with LF or CRLF line ends",
+        ),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn input_in_another_format_gets_a_warning_and_ordinary_lines_get_none() {
+        for (line, cause) in [
+            (&b"\0a\0b\0"[..], "UTF-16"),
+            (b" { ", "indented JSON"),
+            (b"a\rb\r", "carriage return"),
+        ] {
+            assert!(warning(1, line, false).unwrap().contains(cause), "{cause}");
+        }
+        for line in [&b""[..], b"{}", b"a\r", b"\0\0\0\x2a", b"\xff\r\xff"] {
+            assert_eq!(warning(1, line, false), None, "{line:?}");
+        }
+    }
 }

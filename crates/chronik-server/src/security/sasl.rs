@@ -103,6 +103,12 @@ impl Sasl {
 fn read_password(env: &Env, path: &Path) -> Result<SecretBytes, String> {
     let bytes = download::read_file(&*env.disk, path)?;
     let text = chronik_io::text::decode_secret(&bytes).map_err(|error| error.to_string())?;
+    if chronik_io::text::has_stray_white_space(&text) {
+        tracing::warn!(
+            event = "admin_password_white_space",
+            "the password in chronik.admin.password.file has several lines, or white space at an end; all of it counts"
+        );
+    }
     match text.as_str() {
         "" => Err("the file is empty".to_owned()),
         password => Ok(SecretBytes(password.into())),

@@ -7,7 +7,7 @@ use chronik_client::Connection;
 use chronik_protocol::{Codec, generated as m};
 use serde_json::{Value, json};
 
-use super::{As, commit, committed, connect, join_alone, join_and_take, start};
+use super::{As, commit, committed, connect, join_alone, join_and_take, join_request, start};
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, produce};
 
@@ -327,7 +327,10 @@ async fn the_offsets_of_one_topic_are_deleted_and_the_others_stay() {
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("no committed offsets for read"), "{text}");
 
-    join_alone(&connection, "g").await;
+    // Version 0, one topic "kept", no further data.
+    let subscription = Bytes::from_static(b"\0\0\0\0\0\x01\0\x04kept\xff\xff\xff\xff");
+    let join = join_request("g", "", subscription);
+    assert_eq!(connection.call(&join, 3).await.unwrap().error_code, 0);
     let (code, text) = group(&node, &["delete-offsets", "g", "--topic", "kept:0"]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("group g has active members"), "{text}");

@@ -98,6 +98,10 @@ fn produce_converts_text_keeps_binary_data_and_reads_indented_json() {
     let expected = b"hello\nw\xc3\xb6rld\na\n{\"n\":1}\n\xff\xfe\x00\x01\n\xff\xfef\0\n";
     assert_eq!(run("consume t --from-beginning", b"").1, expected);
 
+    for unmarked in ["hello", "\u{43f}\nhello\nworld\n"] {
+        let warning = produce("", &utf16(unmarked)[2..]);
+        assert_eq!(warning.matches("resembles UTF-16").count(), 1, "{warning}");
+    }
     let (code, _, errors) = run("produce t --json", b"{}\n{\n\"value\": a\n}\n");
     assert!(
         code == 1 && errors.contains("line 3: invalid JSON"),
