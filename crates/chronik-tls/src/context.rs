@@ -48,6 +48,8 @@ pub struct Established<R, W> {
     pub writer: WriteHalf<W>,
     /// The subject of the peer's verified certificate, if it presented one.
     pub peer_subject: Option<String>,
+    /// The end of that certificate's validity, in seconds since 1970.
+    pub peer_not_after: Option<u64>,
     /// The SHA-256 of the server's certificate, for channel binding (after RFC 5929). The two ends have
     /// different values if a proxy with another certificate is between them.
     pub binding: Vec<u8>,
@@ -152,7 +154,9 @@ impl TlsContext {
         let session = tokio::time::timeout(handshake::TIMEOUT, run).await;
         let session = session.map_err(|_| HandshakeError::TimedOut)??;
         let peer = session.state().peer_certificates().and_then(<[_]>::first);
-        let peer_subject = peer.and_then(|der| Some(Certificate::parse(der)?.subject()));
+        let parsed = peer.and_then(|der| Certificate::parse(der));
+        let parsed = parsed.map(|certificate| (certificate.subject(), certificate.not_after()));
+        let (peer_subject, peer_not_after) = parsed.unzip();
         let server = server_certificate
             .or(peer)
             .expect("a server always presents a certificate");
@@ -162,6 +166,7 @@ impl TlsContext {
             reader,
             writer,
             peer_subject,
+            peer_not_after,
             binding,
         })
     }

@@ -65,8 +65,9 @@ export async function logIn(authorization: string): Promise<void> {
   localStorage.setItem(TOKEN, token);
 }
 
+/** After a failure the token stays, because other nodes may still accept it and the logout must be repeated. */
 export async function logOut(): Promise<void> {
-  await call("DELETE /session").catch(() => undefined);
+  await call("DELETE /session");
   endSession();
 }
 

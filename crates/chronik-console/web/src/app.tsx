@@ -3,7 +3,7 @@
 import { type JSX, render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import "uplot/dist/uPlot.min.css";
-import { LOGGED_OUT, logOut, useQuery } from "./api";
+import { asError, LOGGED_OUT, logOut, useQuery } from "./api";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
 import { LoginPage } from "./pages/login";
@@ -126,7 +126,7 @@ function Sidebar(): JSX.Element {
             <Options of={{ system: "Auto", light: "Light", dark: "Dark" }} />
           </select>
           {session.authenticated && (
-            <button type="button" onClick={logOut}>
+            <button type="button" onClick={() => logOut().catch(reportFailedLogout)}>
               Log out
             </button>
           )}
@@ -134,6 +134,11 @@ function Sidebar(): JSX.Element {
       </footer>
     </aside>
   );
+}
+
+function reportFailedLogout(thrown: unknown): void {
+  const detail = `You are still logged in: ${asError(thrown).message}. Try again.`;
+  dispatchEvent(new CustomEvent(DONE, { detail }));
 }
 
 function Toast(): JSX.Element {

@@ -341,7 +341,13 @@ test("a move is shown with its progress", async () => {
   await tab.shoot("moves");
 });
 
-test("logging out ends the session", async () => {
+test("a logout that fails says so, and the next one ends the session", async () => {
+  await tab.page.route("**/api/v1/session", (route) =>
+    route.request().method() === "DELETE" ? route.fulfill({ status: 503, body: "" }) : route.continue(),
+  );
+  await tab.click("Log out");
+  await tab.sees("You are still logged in");
+  await tab.page.unroute("**/api/v1/session");
   await tab.click("Log out");
   await tab.sees("Log in with your Kafka credentials");
 });

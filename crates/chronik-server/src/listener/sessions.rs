@@ -1,9 +1,8 @@
 //! Console sessions that work on every node.
 //!
-//! A session is held by the node of its login, its home, and by up to two witnesses; its token names
-//! them. Any node asks the home, which checks the credential and that a majority of the holders still
-//! has the session. A logout removes it from the home, or from so many witnesses that no majority is
-//! left. So a home that was cut off during a logout accepts the session neither then nor later.
+//! Up to three nodes hold a session, and its token names them. A request is accepted if a majority of the
+//! holders still has the session and finds its credential valid. A logout removes the session from so
+//! many holders that no majority is left, so a holder that missed the logout cannot revive it.
 //! Only nodes that have registered with support for level 6 of `chronik.version` are sent requests.
 //! Absent: any cache or stored state.
 
@@ -18,6 +17,7 @@ use chronik_controller::BrokerRegistration;
 use chronik_io::task::BoxFuture;
 use chronik_types::{ChronikVersion, LogIndex, NodeId};
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
@@ -28,45 +28,59 @@ use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 use crate::security::sessions::{Digest, Grant, Origin, Session};
 
-const WITNESSES_MAX: usize = 2;
-/// How long a node waits for a holder, and the home for metadata.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The home may have to wait for its metadata and for a witness.
-const HOME_TIMEOUT: Duration = Duration::from_secs(5);
+const HOLDERS_MAX: usize = 3;
+/// How long a login or a logout waits for a holder.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer, because a holder may wait for metadata.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
+/// Without a controller for this long, a node no longer expects it to fence a holder that is down.
+const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Begins a session on this node. A node that does not respond does not become a witness.
-pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
-    let home = node.config.node_id;
-    let mut token = Token::generate(home);
-    let (key, principal) = (token.key(), session.grant.principal.clone());
-    let request = Request::Witness(home, principal.clone());
-    let candidates = candidates(node);
-    let calls = (candidates.iter()).map(|other| call(node, *other, key, request.clone()));
-    let responses = futures_util::future::join_all(calls).await;
-    let confirmed = candidates.into_iter().zip(responses);
-    let confirmed = confirmed.filter(|(_, response)| *response == Some(Response::Yes));
-    session.witnesses = confirmed.map(|(witness, _)| witness).collect();
-    token.witnesses.clone_from(&session.witnesses);
-    let now = node.env.clock.now();
-    (node.security.sessions.own).insert(key, (home, principal), session, now);
-    token
+/// Why the holders of a session do not agree to a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Refusal {
+    /// Too many of them have refused, or are down.
+    Final,
+    /// It depends on holders that did not respond and may still be running.
+    Unconfirmed,
 }
 
-/// The login of a session. `None` if it has ended, or if its holders cannot confirm it.
-pub(super) async fn resume(node: &Arc<Broker>, token: &Token, origin: Origin) -> Option<Grant> {
+/// Begins a session. Its holders are this node and those of the next two that confirm it.
+pub(super) async fn begin(node: &Arc<Broker>, session: Session) -> Token {
+    let (own, mut others) = (node.config.node_id, candidates(node));
+    loop {
+        let token = Token::generate([own].into_iter().chain(others.iter().copied()).collect());
+        let (key, hold) = (token.key(), Request::Hold(Box::new(session.clone())));
+        let responses = join_all(others.iter().map(|id| call(node, *id, key, hold.clone()))).await;
+        let is_confirmed = |response: &Option<Response>| *response == Some(Response::Yes);
+        if responses.iter().all(is_confirmed) {
+            (node.security.sessions).insert(key, session, node.env.clock.now());
+            return token;
+        }
+        // A node that responds late would record the session after its logout, so no token may name it.
+        let mut responses = responses.iter();
+        others.retain(|_| responses.next().is_some_and(is_confirmed));
+        join_all(others.iter().map(|id| call(node, *id, key, Request::End))).await;
+    }
+}
+
+/// The login of a session.
+pub(super) async fn resume(
+    node: &Arc<Broker>,
+    token: &Token,
+    origin: Origin,
+) -> Result<Grant, Refusal> {
     let request = Request::Resume(origin, node.image().applied());
-    match call(node, token.home, token.key(), request).await? {
-        Response::Granted(grant) => Some(grant),
-        Response::No | Response::Yes => None,
+    match gather(node, token, &request, majority(token.holders().len())).await? {
+        Response::Granted(grant) => Ok(grant),
+        Response::No | Response::Yes => Err(Refusal::Final),
     }
 }
 
 /// Ends a session. Returns false if too few of its holders respond for that to be certain.
 pub(super) async fn end(node: &Arc<Broker>, token: &Token) -> bool {
-    let needed = witnesses_to_end(token.witnesses.len());
-    let witnesses = token.witnesses.iter().map(|witness| (*witness, 1));
-    let holders = witnesses.chain([(token.home, needed)]).collect();
-    confirm(node, holders, token.key(), &Request::End, needed).await
+    let needed = enough_to_end(token.holders().len());
+    gather(node, token, &Request::End, needed).await.is_ok()
 }
 
 /// Serves the request of another node.
@@ -75,39 +89,35 @@ pub(super) async fn respond(node: &Arc<Broker>, body: &[u8]) -> Result<Bytes, St
     Ok(serve(node, key, request).await.encode())
 }
 
-/// With the home, this many witnesses are a majority of the holders.
-const fn witnesses_to_resume(witnesses: usize) -> usize {
-    witnesses.div_ceil(2)
+const fn majority(holders: usize) -> usize {
+    holders / 2 + 1
 }
 
-/// Without this many witnesses, the home has no majority.
-const fn witnesses_to_end(witnesses: usize) -> usize {
-    witnesses - witnesses_to_resume(witnesses) + 1
+/// Without this many holders, the others are no majority.
+const fn enough_to_end(holders: usize) -> usize {
+    holders + 1 - majority(holders)
 }
 
 async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
-    let (sessions, now) = (&node.security.sessions, node.env.clock.now());
+    let sessions = &node.security.sessions;
     match request {
-        Request::Witness(home, principal) => {
-            sessions.witnessed.insert(key, (home, principal), (), now);
+        Request::Hold(session) if session.grant.is_trusted(&node.security.tls) => {
+            sessions.insert(key, *session, node.env.clock.now());
             Response::Yes
         }
-        Request::Confirm => {
-            (sessions.witnessed.get(&key, now)).map_or(Response::No, |()| Response::Yes)
-        }
+        Request::Hold(_) => Response::No,
         Request::Resume(origin, applied) => {
             let grant = check(node, key, &origin, applied).await;
             grant.map_or(Response::No, Response::Granted)
         }
         Request::End => {
-            sessions.own.remove(&key);
-            sessions.witnessed.remove(&key);
+            sessions.remove(&key);
             Response::Yes
         }
     }
 }
 
-/// The home's decision. `applied` is the metadata of the node that the user has reached: a password that
+/// A holder's decision. `applied` is the metadata of the node that the user has reached: a password that
 /// was changed through that node must not work a moment later.
 async fn check(
     node: &Arc<Broker>,
@@ -115,17 +125,14 @@ async fn check(
     origin: &Origin,
     applied: Option<LogIndex>,
 ) -> Option<Grant> {
-    let own = &node.security.sessions.own;
-    let session = own.get(&key, node.env.clock.now());
+    let sessions = &node.security.sessions;
+    let session = sessions.get(&key, node.env.clock.now());
     let session = session.filter(|session| session.origin.admits(origin))?;
-    let mut images = node.image.clone();
-    let is_current = async {
-        images
-            .wait_for(|image| image.applied() >= applied)
-            .await
-            .is_ok()
-    };
-    if timeout(HOLDER_TIMEOUT, is_current).await != Ok(true) {
+    // In metadata from before the login, the user may not exist yet.
+    let (mut images, needed) = (node.image.clone(), applied.max(session.applied));
+    let is_current = async { (images.wait_for(|image| image.applied() >= needed).await).is_ok() };
+    // The caller gives up first, so it does not take this wait for a refusal.
+    if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
         return None;
     }
     let wall = node.env.clock.wall();
@@ -133,36 +140,42 @@ async fn check(
         || session.source.is_revoked(node.image().credentials(), wall)
         || !session.grant.is_trusted(&node.security.tls)
     {
-        own.remove(&key);
+        sessions.remove(&key);
         return None;
     }
-    let needed = witnesses_to_resume(session.witnesses.len());
-    let witnesses = session.witnesses.iter().map(|id| (*id, 1)).collect();
-    let is_confirmed = confirm(node, witnesses, key, &Request::Confirm, needed).await;
-    is_confirmed.then_some(session.grant)
+    Some(session.grant)
 }
 
-/// Sends a request to all holders, and returns once the weights of those that agree reach `needed`.
-async fn confirm(
+/// Sends a request to all holders, and returns one of their responses as soon as `needed` of them agree.
+async fn gather(
     node: &Arc<Broker>,
-    holders: Vec<(NodeId, usize)>,
-    key: Digest,
+    token: &Token,
     request: &Request,
-    needed: usize,
-) -> bool {
-    let mut responses = FuturesUnordered::new();
-    for (holder, weight) in holders {
+    mut needed: usize,
+) -> Result<Response, Refusal> {
+    let (key, mut pending) = (token.key(), FuturesUnordered::new());
+    for &holder in token.holders() {
         let response = call(node, holder, key, request.clone());
-        responses.push(async move { (response.await == Some(Response::Yes)).then_some(weight) });
+        pending.push(async move { (holder, response.await) });
     }
-    let mut sum = 0;
-    while sum < needed {
-        match responses.next().await {
-            Some(weight) => sum += weight.unwrap_or(0),
-            None => return false,
+    let mut silent = 0;
+    while pending.len() + silent >= needed {
+        match pending.next().await.ok_or(Refusal::Unconfirmed)? {
+            (holder, None) => silent += usize::from(may_be_running(node, holder)),
+            (_, Some(Response::No)) => {}
+            (_, Some(response)) if needed == 1 => return Ok(response),
+            (_, Some(_)) => needed -= 1,
         }
     }
-    true
+    Err(Refusal::Final)
+}
+
+/// After the loss of the quorum this is false, so that users can log in again on the nodes that are left.
+fn may_be_running(node: &Broker, holder: NodeId) -> bool {
+    let contact_ago = node.image_age().contact_ago;
+    contact_ago.is_some_and(|ago| ago < CONTROLLER_SILENCE_MAX)
+        && (node.image().broker(holder))
+            .is_some_and(|other| other.is_active() && has_sessions(other))
 }
 
 /// `None` if the node does not respond in time. A request to another node is sent before the future is
@@ -173,14 +186,14 @@ fn call(
     key: Digest,
     request: Request,
 ) -> BoxFuture<'static, Option<Response>> {
+    let limit = match request {
+        Request::Resume(..) => RESUME_TIMEOUT,
+        Request::Hold(_) | Request::End => CHANGE_TIMEOUT,
+    };
     if to == node.config.node_id {
         let node = Arc::clone(node);
-        return Box::pin(async move { Some(serve(&node, key, request).await) });
+        return Box::pin(async move { timeout(limit, serve(&node, key, request)).await.ok() });
     }
-    let limit = match request {
-        Request::Resume(..) => HOME_TIMEOUT,
-        Request::Witness(..) | Request::Confirm | Request::End => HOLDER_TIMEOUT,
-    };
     let is_supported = node.image().broker(to).is_some_and(has_sessions);
     let address = node.peers.address(to).filter(|_| is_supported);
     let (channel, api, body) = (Channel::Console, PeerApiKey::Session, request.encode(&key));
@@ -188,14 +201,14 @@ fn call(
     Box::pin(async move { Response::decode(&timeout(limit, sent?).await.ok()?.ok()?).ok() })
 }
 
-/// The active nodes that follow this one by id, so that each node is the witness of few others.
+/// The active nodes that follow this one by id, so that each node holds the sessions of few others.
 fn candidates(node: &Broker) -> Vec<NodeId> {
-    let (image, home) = (node.image(), node.config.node_id);
-    let others = image.brokers().filter(|broker| broker.node != home);
+    let (image, own) = (node.image(), node.config.node_id);
+    let others = image.brokers().filter(|broker| broker.node != own);
     let others = others.filter(|broker| broker.is_active() && has_sessions(broker));
     let mut others: Vec<_> = others.map(|broker| broker.node).collect();
-    others.sort_unstable_by_key(|other| (*other < home, *other));
-    others.truncate(WITNESSES_MAX);
+    others.sort_unstable_by_key(|other| (*other < own, *other));
+    others.truncate(HOLDERS_MAX - 1);
     others
 }
 
@@ -208,9 +221,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_logout_without_the_home_leaves_too_few_witnesses_to_resume() {
-        let counts = [0, 1, 2].map(|count| (witnesses_to_resume(count), witnesses_to_end(count)));
-        // Without a witness, only the home can end the session.
-        assert_eq!(counts, [(0, 1), (1, 1), (1, 2)]);
+    fn the_holders_that_miss_a_logout_are_no_majority() {
+        let counts = [1, 2, 3].map(|holders| (majority(holders), enough_to_end(holders)));
+        assert_eq!(counts, [(1, 1), (2, 1), (2, 2)]);
     }
 }

@@ -1,6 +1,6 @@
-//! The console sessions that began on this node, and those of other nodes that it is a witness of.
+//! The console sessions that this node holds: those of its own logins, and those of two other nodes.
 //!
-//! Keeps I14: both tables are bounded. Absent: the messages between nodes (`listener/sessions.rs`).
+//! Keeps I14: the table is bounded. Absent: the messages between nodes (`listener/sessions.rs`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use chronik_io::sync::Mutex;
 use chronik_settings::HTTP_LISTENER;
-use chronik_types::{Instant, NodeId, Principal, Timestamp};
+use chronik_types::{Instant, LogIndex, NodeId, Principal, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 use super::sasl::CredentialSource;
 use super::tls::NodeTls;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// A node is usually the witness of two others.
-const SESSIONS_MAX: usize = 2048;
+/// A node usually holds the sessions of three nodes.
+const SESSIONS_MAX: usize = 3 * 1024;
 /// One user's logins on a node displace its own sessions before those of others.
 const SESSIONS_PER_USER_MAX: usize = 32;
 
-/// A SHA-256 digest. Sessions are stored under that of their secret, so that the time of a lookup reveals
+/// A SHA-256 digest. Sessions are stored under that of their token, so that the time of a lookup reveals
 /// nothing of it.
 pub(crate) type Digest = [u8; 32];
 
@@ -28,23 +28,18 @@ pub(crate) fn digest(bytes: &[u8]) -> Digest {
     Sha256::digest(bytes).into()
 }
 
-/// A node's session state. A restart forgets it, which can only end sessions.
-#[derive(Default)]
-pub(crate) struct Sessions {
-    pub(crate) own: Table<Session>,
-    pub(crate) witnessed: Table<()>,
-}
-
-/// A session on the node of its login.
-#[derive(Clone)]
+/// What a holder needs to check a session.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Session {
+    /// The node of the login.
+    pub(crate) node: NodeId,
     pub(crate) grant: Grant,
     pub(crate) source: CredentialSource,
-    /// When the token that the user logged in with expires.
+    /// When the token or the certificate that the user logged in with expires.
     pub(crate) expiry: Option<Timestamp>,
     pub(crate) origin: Origin,
-    /// The other nodes that have recorded the session.
-    pub(crate) witnesses: Vec<NodeId>,
+    /// The metadata that the node of the login had applied.
+    pub(crate) applied: Option<LogIndex>,
 }
 
 /// Who has logged in, and with what.
@@ -92,49 +87,41 @@ impl Origin {
     }
 }
 
-/// Sessions by the digest of their secret.
-pub(crate) struct Table<T>(Mutex<BTreeMap<Digest, Entry<T>>>);
+/// Sessions by the digest of their token. A restart forgets them, which can only end sessions.
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<BTreeMap<Digest, Entry>>);
 
-struct Entry<T> {
-    /// The node of the login, and the user.
-    owner: (NodeId, Principal),
+struct Entry {
     expiry: Instant,
-    value: T,
+    session: Session,
 }
 
-impl<T> Default for Table<T> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<T: Clone> Table<T> {
-    pub(crate) fn insert(&self, key: Digest, owner: (NodeId, Principal), value: T, now: Instant) {
+impl Sessions {
+    pub(crate) fn insert(&self, key: Digest, session: Session, now: Instant) {
         let mut entries = self.0.lock();
         entries.retain(|_, entry| now < entry.expiry);
-        let own = entries.values().filter(|entry| entry.owner == owner);
+        let is_own = |entry: &Entry| {
+            let other = &entry.session;
+            other.node == session.node && other.grant.principal == session.grant.principal
+        };
+        let own = entries.values().filter(|entry| is_own(entry));
         let has_many = own.count() >= SESSIONS_PER_USER_MAX;
         if has_many || entries.len() >= SESSIONS_MAX {
-            let candidates =
-                (entries.iter()).filter(|(_, entry)| !has_many || entry.owner == owner);
+            let candidates = (entries.iter()).filter(|(_, entry)| !has_many || is_own(entry));
             let oldest = candidates.min_by_key(|(_, entry)| entry.expiry);
             if let Some(oldest) = oldest.map(|(key, _)| *key) {
                 entries.remove(&oldest);
             }
         }
-        let entry = Entry {
-            owner,
-            expiry: now + LIFETIME,
-            value,
-        };
-        entries.insert(key, entry);
+        let expiry = now + LIFETIME;
+        entries.insert(key, Entry { expiry, session });
         assert!(entries.len() <= SESSIONS_MAX);
     }
 
-    pub(crate) fn get(&self, key: &Digest, now: Instant) -> Option<T> {
+    pub(crate) fn get(&self, key: &Digest, now: Instant) -> Option<Session> {
         let entries = self.0.lock();
         let entry = entries.get(key).filter(|entry| now < entry.expiry)?;
-        Some(entry.value.clone())
+        Some(entry.session.clone())
     }
 
     pub(crate) fn remove(&self, key: &Digest) {
@@ -146,27 +133,41 @@ impl<T: Clone> Table<T> {
 mod tests {
     use super::*;
 
+    fn origin(address: &str, client: Option<&str>) -> Origin {
+        Origin {
+            address: address.parse().unwrap(),
+            forwarded_for: client.map(|client| digest(client.as_bytes())),
+        }
+    }
+
     #[test]
     fn a_session_has_a_lifetime_and_survives_the_logins_of_another_user() {
-        let (table, now) = (Table::<()>::default(), Instant::default());
+        let (table, now) = (Sessions::default(), Instant::default());
         let begin = |key: &str, name: &str| {
-            let owner = (NodeId::new(1), Principal::user(name));
-            table.insert(digest(key.as_bytes()), owner, (), now);
+            let session = Session {
+                node: NodeId::new(1),
+                grant: Grant {
+                    principal: Principal::user(name),
+                    has_secret: true,
+                    trusted: None,
+                },
+                source: CredentialSource::External,
+                expiry: None,
+                origin: origin("10.0.0.1", None),
+                applied: None,
+            };
+            table.insert(digest(key.as_bytes()), session, now);
         };
         begin("first", "alice");
         (0..2 * SESSIONS_MAX).for_each(|index| begin(&index.to_string(), "bob"));
         assert_eq!(table.0.lock().len(), SESSIONS_PER_USER_MAX + 1);
-        assert_eq!(table.get(&digest(b"first"), now), Some(()));
+        assert!(table.get(&digest(b"first"), now).is_some());
         assert_eq!(table.get(&digest(b"first"), now + LIFETIME), None);
         assert_eq!(table.get(&digest(b""), now), None);
     }
 
     #[test]
     fn another_address_is_admitted_only_for_the_same_client_of_a_proxy() {
-        let origin = |address: &str, client: Option<&str>| Origin {
-            address: address.parse().unwrap(),
-            forwarded_for: client.map(|client| digest(client.as_bytes())),
-        };
         let (direct, proxied) = (origin("10.0.0.1", None), origin("10.0.0.1", Some("a")));
         assert!(direct.admits(&direct) && proxied.admits(&direct));
         assert!(proxied.admits(&origin("10.0.0.2", Some("a"))));

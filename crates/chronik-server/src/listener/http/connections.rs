@@ -76,7 +76,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
                 Some(tls) => match tls.context.accept(read, write).await {
                     Ok(established) => match established.peer_subject.map(|name| tls.principal(&name)) {
                         Some(None) => Err("no rule of ssl.principal.mapping.rules matches the client's certificate".to_owned()),
-                        principal => Ok((established.reader, established.writer, principal.flatten())),
+                        principal => Ok((established.reader, established.writer, principal.flatten().zip(established.peer_not_after))),
                     },
                     Err(HandshakeError::Closed) => return,
                     Err(error) => Err(error.to_string()),
@@ -91,8 +91,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
                 }
             };
             match halves {
-                Ok((read, write, principal)) => {
-                    let router = router.layer(Extension(Client::new(peer, principal)));
+                Ok((read, write, certificate)) => {
+                    let router = router.layer(Extension(Client::new(peer, certificate)));
                     serve(tokio::io::join(read, write), router, flag).await;
                 }
                 Err(error) => {

@@ -4,7 +4,7 @@
 //! Absent: the console itself, which the binary supplies; the simulation runs without it.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::Router;
@@ -15,7 +15,7 @@ use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_types::{CollectBTree, NodeId, Principal};
 
-use super::super::sessions::{self, Token};
+use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
 use super::login::{Client, log_in};
 use crate::broker::{Broker, CONSOLE_LISTENER};
@@ -81,9 +81,14 @@ impl Gateway {
         Box::pin(async move {
             let (node, client) = self.started(request)?;
             let token = Token::parse(token).ok_or(LoginError::Required)?;
-            let grant = sessions::resume(node, &token, origin(client, request)).await;
-            let grant = grant.filter(|grant| client.may_resume(node, grant));
-            let grant = grant.ok_or(LoginError::Required)?;
+            let grant = match sessions::resume(node, &token, origin(client, request)).await {
+                Ok(grant) if client.may_resume(node, &grant) => grant,
+                Ok(_) | Err(Refusal::Final) => return Err(LoginError::Required),
+                Err(Refusal::Unconfirmed) => {
+                    let why = "the nodes that hold the session do not respond";
+                    return Err(LoginError::Unavailable(why.to_owned()));
+                }
+            };
             Ok(ConsoleUser {
                 node: Arc::clone(node),
                 peer: client.peer,
@@ -94,7 +99,7 @@ impl Gateway {
         })
     }
 
-    /// Ends a session on every node. It needs no login, which the session's node may be unable to confirm.
+    /// Ends a session on every node. It needs no login, which the session's holders may be unable to confirm.
     #[must_use]
     pub fn end_session<'a>(
         &'a self,
@@ -138,7 +143,9 @@ impl Gateway {
             (None, None) if is_required => return Err(LoginError::Required),
             (None, None) => external(Principal::anonymous()),
         };
+        let expiries = [identity.expiry, client.certificate_expiry];
         let session = Session {
+            node: node.config.node_id,
             grant: Grant {
                 principal: identity.principal.clone(),
                 has_secret: header.is_some(),
@@ -146,9 +153,9 @@ impl Gateway {
                     .and_then(|_| trusted_for_http(&node.security.tls)),
             },
             source: identity.source.clone(),
-            expiry: identity.expiry,
+            expiry: expiries.into_iter().flatten().min(),
             origin: origin(client, request),
-            witnesses: Vec::new(),
+            applied: node.image().applied(),
         };
         Ok(ConsoleUser {
             node: Arc::clone(node),
@@ -254,10 +261,41 @@ const fn external(principal: Principal) -> Identity {
 fn origin(client: &Client, request: &Parts) -> Origin {
     let mut headers = ["x-forwarded-for", "x-real-ip", "forwarded"].into_iter();
     let header = headers.find_map(|name| request.headers.get(name));
-    // The first entry is the client; the others are proxies.
-    let first = header.and_then(|list| list.as_bytes().split(|byte| *byte == b',').next());
+    let list = header.and_then(|list| list.to_str().ok());
     Origin {
         address: client.peer.ip(),
-        forwarded_for: first.map(digest),
+        forwarded_for: list.map(|list| digest(forwarded_client(list).as_bytes())),
+    }
+}
+
+/// The client in a proxy's header, without its port, which differs for each connection.
+fn forwarded_client(list: &str) -> String {
+    // The first entry is the client; the others are proxies.
+    let entry = list.split(',').next().unwrap_or_default();
+    let mut parameters = entry.split(';').filter_map(|pair| pair.split_once('='));
+    let named = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("for"));
+    let client = named
+        .map_or(entry, |(_, value)| value)
+        .trim_matches([' ', '"']);
+    let address = client.parse::<SocketAddr>().map(|socket| socket.ip());
+    let address = address.or_else(|_| client.trim_matches(['[', ']']).parse::<IpAddr>());
+    address.map_or_else(|_| client.to_owned(), |address| address.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forwarded_client_is_the_same_on_every_connection_and_through_every_proxy() {
+        for (list, client) in [
+            ("1.2.3.4, 10.0.0.7", "1.2.3.4"),
+            ("1.2.3.4:51234", "1.2.3.4"),
+            ("by=10.0.0.7;For=\"1.2.3.4:51234\", for=10.0.0.8", "1.2.3.4"),
+            ("for=\"[2001:db8::1]\"", "2001:db8::1"),
+            ("for=_hidden", "_hidden"),
+        ] {
+            assert_eq!(forwarded_client(list), client);
+        }
     }
 }

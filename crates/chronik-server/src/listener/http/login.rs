@@ -17,7 +17,7 @@ use base64::engine::general_purpose::STANDARD;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::{HTTP_LISTENER, HttpClient, HttpLogin};
-use chronik_types::Principal;
+use chronik_types::{Principal, Timestamp};
 
 use super::Pages;
 use crate::broker::Broker;
@@ -36,13 +36,22 @@ pub(super) struct Client {
     pub(super) peer: SocketAddr,
     /// The principal of its verified certificate.
     pub(super) certified: Option<Principal>,
+    /// When that certificate expires.
+    pub(super) certificate_expiry: Option<Timestamp>,
 }
 
 impl Client {
-    pub(super) fn new(peer: SocketAddr, certified: Option<Principal>) -> Self {
+    /// `certificate` has the principal and the end of the validity, in seconds since 1970.
+    pub(super) fn new(peer: SocketAddr, certificate: Option<(Principal, u64)>) -> Self {
         // A socket for both families has IPv4 addresses inside those of IPv6.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        Self { peer, certified }
+        let (certified, not_after) = certificate.unzip();
+        let millis = not_after.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1000));
+        Self {
+            peer,
+            certified,
+            certificate_expiry: millis.map(Timestamp::from_millis),
+        }
     }
 
     /// The principal of its certificate, if that alone is a login.

@@ -1,7 +1,6 @@
-//! The token of a console session: `HOME-WITNESS-WITNESS.SECRET`, with up to two witnesses.
+//! The token of a console session: `NODE-NODE-NODE.SECRET`, with the ids of its one to three holders.
 //!
-//! The node ids only say whom to ask. The home uses its own list of witnesses, so a token with other ids
-//! gains nothing.
+//! The session's key covers the ids, so a token that names fewer or other holders finds no session.
 
 use std::fmt;
 
@@ -10,48 +9,49 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chronik_types::NodeId;
 use ring::rand::{SystemRandom, generate};
 
-use super::WITNESSES_MAX;
+use super::HOLDERS_MAX;
 use crate::security::sessions::{Digest, digest};
 
 /// It has no `Debug`, because it is a secret.
 pub(in crate::listener) struct Token {
-    pub(super) home: NodeId,
-    pub(super) witnesses: Vec<NodeId>,
+    holders: Vec<NodeId>,
     secret: String,
 }
 
 impl Token {
-    pub(super) fn generate(home: NodeId) -> Self {
+    pub(super) fn generate(holders: Vec<NodeId>) -> Self {
+        assert!((1..=HOLDERS_MAX).contains(&holders.len()));
         let random = generate::<[u8; 32]>(&SystemRandom::new());
         Self {
-            home,
-            witnesses: Vec::new(),
+            holders,
             secret: URL_SAFE_NO_PAD.encode(random.expect("the system has entropy").expose()),
         }
     }
 
     pub(in crate::listener) fn parse(text: &str) -> Option<Self> {
         let (holders, secret) = text.split_once('.')?;
-        let mut ids = holders.splitn(WITNESSES_MAX + 1, '-');
+        let ids = holders.splitn(HOLDERS_MAX, '-');
         let id = |id: &str| id.parse().ok().filter(|id| *id >= 0).map(NodeId::new);
         Some(Self {
-            home: id(ids.next()?)?,
-            witnesses: ids.map(id).collect::<Option<_>>()?,
+            holders: ids.map(id).collect::<Option<_>>()?,
             secret: secret.to_owned(),
         })
     }
 
-    /// What the holders store and exchange in place of the secret.
+    pub(super) fn holders(&self) -> &[NodeId] {
+        &self.holders
+    }
+
+    /// What the holders store and exchange in place of the token.
     pub(super) fn key(&self) -> Digest {
-        digest(self.secret.as_bytes())
+        digest(self.to_string().as_bytes())
     }
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.home)?;
-        (self.witnesses.iter()).try_for_each(|witness| write!(f, "-{witness}"))?;
-        write!(f, ".{}", self.secret)
+        let ids: Vec<_> = self.holders.iter().map(NodeId::to_string).collect();
+        write!(f, "{}.{}", ids.join("-"), self.secret)
     }
 }
 
@@ -60,12 +60,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_names_its_home_and_at_most_two_witnesses() {
+    fn a_token_names_one_to_three_holders_and_its_key_covers_them() {
         for text in ["0.a-b", "3-1.s", "1-2-30.s"] {
             assert_eq!(Token::parse(text).unwrap().to_string(), text);
         }
         for text in ["", "s", ".s", "-1.s", "1--2.s", "1-2-3-4.s", "a.s"] {
             assert!(Token::parse(text).is_none(), "{text}");
         }
+        let [all, one] = ["1-2-3.s", "1.s"].map(|text| Token::parse(text).unwrap().key());
+        assert_ne!(all, one);
     }
 }

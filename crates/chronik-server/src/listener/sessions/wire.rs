@@ -2,20 +2,25 @@
 //!
 //! ```text
 //! request:  version u8, key [32], kind u8, then
-//!   0 witness  home i32, principal string
-//!   1 confirm
-//!   2 resume   address string, option of a forwarded address [32], option of a metadata index u64
-//!   3 end
-//! response: version u8, kind u8 (0 no, 1 yes, 2 granted), then for 2:
-//!   principal string, has secret bool, option of a list of trusted entries [32]
+//!   0 hold    node i32, grant, source, option of an expiry i64, origin, option of a metadata index u64
+//!   1 resume  origin, option of a metadata index u64
+//!   2 end
+//! response: version u8, kind u8 (0 no, 1 yes, 2 granted), then for 2: grant
+//!
+//! grant:    principal string, has secret bool, option of a list of trusted entries [32]
+//! source:   0 external | 1 SCRAM: user string, mechanism u8, option of a stored key as a list of u8
+//!           | 2 delegation token: id string
+//! origin:   address string, option of a forwarded address [32]
 //! ```
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
-use chronik_types::{LogIndex, NodeId, Principal};
+use chronik_controller::{ScramMechanism, SecretBytes};
+use chronik_types::{LogIndex, Principal, Timestamp};
 
 use crate::broker::message_format::MessageFormat;
-use crate::security::sessions::{Digest, Grant, Origin};
+use crate::security::sasl::CredentialSource;
+use crate::security::sessions::{Digest, Grant, Origin, Session};
 
 const FORMAT: MessageFormat = MessageFormat {
     what: "a session message",
@@ -23,15 +28,14 @@ const FORMAT: MessageFormat = MessageFormat {
 };
 const INVALID: DecodeError = DecodeError::Invalid { what: FORMAT.what };
 
+/// A request to a holder.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Request {
-    /// To a witness: record the session that this user has begun on this home.
-    Witness(NodeId, Principal),
-    /// To a witness: whether it still has the session.
-    Confirm,
-    /// To the home: the login of the session, for a request from this origin, with metadata at least this new.
+    /// Record the session.
+    Hold(Box<Session>),
+    /// Check the session for a request from this origin, with metadata at least this new.
     Resume(Origin, Option<LogIndex>),
-    /// To any holder: forget the session.
+    /// Forget the session.
     End,
 }
 
@@ -47,19 +51,21 @@ impl Request {
         FORMAT.encode(|w| {
             write_digest(w, key);
             match self {
-                Self::Witness(home, principal) => {
+                Self::Hold(session) => {
                     w.u8(0);
-                    w.node(*home);
-                    w.str(principal.as_str());
+                    w.node(session.node);
+                    write_grant(w, &session.grant);
+                    write_source(w, &session.source);
+                    w.option(session.expiry.map(Timestamp::as_millis), Writer::i64);
+                    write_origin(w, &session.origin);
+                    w.option(session.applied.map(LogIndex::get), Writer::u64);
                 }
-                Self::Confirm => w.u8(1),
                 Self::Resume(origin, applied) => {
-                    w.u8(2);
-                    w.str(&origin.address.to_string());
-                    w.option(origin.forwarded_for.as_ref(), write_digest);
-                    w.option(*applied, |w, index| w.u64(index.get()));
+                    w.u8(1);
+                    write_origin(w, origin);
+                    w.option(applied.map(LogIndex::get), Writer::u64);
                 }
-                Self::End => w.u8(3),
+                Self::End => w.u8(2),
             }
         })
     }
@@ -68,16 +74,16 @@ impl Request {
         FORMAT.decode(bytes, |r| {
             let key = read_digest(r)?;
             let request = match r.u8()? {
-                0 => Self::Witness(r.node()?, read_principal(r)?),
-                1 => Self::Confirm,
-                2 => {
-                    let origin = Origin {
-                        address: r.str()?.parse().map_err(|_| INVALID)?,
-                        forwarded_for: r.option(read_digest)?,
-                    };
-                    Self::Resume(origin, r.option(Reader::u64)?.map(LogIndex::new))
-                }
-                3 => Self::End,
+                0 => Self::Hold(Box::new(Session {
+                    node: r.node()?,
+                    grant: read_grant(r)?,
+                    source: read_source(r)?,
+                    expiry: r.option(Reader::i64)?.map(Timestamp::from_millis),
+                    origin: read_origin(r)?,
+                    applied: r.option(Reader::u64)?.map(LogIndex::new),
+                })),
+                1 => Self::Resume(read_origin(r)?, r.option(Reader::u64)?.map(LogIndex::new)),
+                2 => Self::End,
                 _ => return Err(INVALID),
             };
             Ok((key, request))
@@ -92,11 +98,7 @@ impl Response {
             Self::Yes => w.u8(1),
             Self::Granted(grant) => {
                 w.u8(2);
-                w.str(grant.principal.as_str());
-                w.bool(grant.has_secret);
-                w.option(grant.trusted.as_ref(), |w, all| {
-                    w.list(all.iter(), write_digest)
-                });
+                write_grant(w, grant);
             }
         })
     }
@@ -105,11 +107,7 @@ impl Response {
         FORMAT.decode(bytes, |r| match r.u8()? {
             0 => Ok(Self::No),
             1 => Ok(Self::Yes),
-            2 => Ok(Self::Granted(Grant {
-                principal: read_principal(r)?,
-                has_secret: r.bool()?,
-                trusted: r.option(|r| r.list(read_digest))?,
-            })),
+            2 => Ok(Self::Granted(read_grant(r)?)),
             _ => Err(INVALID),
         })
     }
@@ -123,16 +121,83 @@ fn read_digest(r: &mut Reader<'_>) -> Result<Digest, DecodeError> {
     r.take(size_of::<Digest>())?.try_into().map_err(|_| INVALID)
 }
 
-fn read_principal(r: &mut Reader<'_>) -> Result<Principal, DecodeError> {
-    Principal::parse(&r.str()?).ok_or(INVALID)
+fn write_grant(w: &mut Writer, grant: &Grant) {
+    w.str(grant.principal.as_str());
+    w.bool(grant.has_secret);
+    w.option(grant.trusted.as_ref(), |w, all| {
+        w.list(all.iter(), write_digest);
+    });
+}
+
+fn read_grant(r: &mut Reader<'_>) -> Result<Grant, DecodeError> {
+    Ok(Grant {
+        principal: Principal::parse(&r.str()?).ok_or(INVALID)?,
+        has_secret: r.bool()?,
+        trusted: r.option(|r| r.list(read_digest))?,
+    })
+}
+
+fn write_source(w: &mut Writer, source: &CredentialSource) {
+    match source {
+        CredentialSource::External => w.u8(0),
+        CredentialSource::Scram(user, mechanism, key) => {
+            w.u8(1);
+            w.str(user);
+            w.u8(*mechanism as u8);
+            w.option(key.as_ref(), |w, key| {
+                w.list(key.0.iter(), |w, byte| w.u8(*byte));
+            });
+        }
+        CredentialSource::DelegationToken(id) => {
+            w.u8(2);
+            w.str(id);
+        }
+    }
+}
+
+fn read_source(r: &mut Reader<'_>) -> Result<CredentialSource, DecodeError> {
+    match r.u8()? {
+        0 => Ok(CredentialSource::External),
+        1 => Ok(CredentialSource::Scram(
+            r.str()?,
+            ScramMechanism::from_code(r.u8()?.cast_signed()).ok_or(INVALID)?,
+            r.option(|r| r.list(Reader::u8))?.map(SecretBytes),
+        )),
+        2 => Ok(CredentialSource::DelegationToken(r.str()?)),
+        _ => Err(INVALID),
+    }
+}
+
+fn write_origin(w: &mut Writer, origin: &Origin) {
+    w.str(&origin.address.to_string());
+    w.option(origin.forwarded_for.as_ref(), write_digest);
+}
+
+fn read_origin(r: &mut Reader<'_>) -> Result<Origin, DecodeError> {
+    Ok(Origin {
+        address: r.str()?.parse().map_err(|_| INVALID)?,
+        forwarded_for: r.option(read_digest)?,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::NodeId;
+
     use super::*;
 
     const KEY: Digest = [7; 32];
     const OTHER: Digest = [9; 32];
+
+    fn grant() -> (Vec<u8>, Grant) {
+        let grant = Grant {
+            principal: Principal::user("a"),
+            has_secret: true,
+            trusted: Some(vec![OTHER]),
+        };
+        let stored = [&b"\0\0\0\x06User:a\x01\x01\0\0\0\x01"[..], &OTHER].concat();
+        (stored, grant)
+    }
 
     #[test]
     fn stored_requests_of_version_0_are_read() {
@@ -140,24 +205,34 @@ mod tests {
             address: [10, 0, 0, 1].into(),
             forwarded_for: Some(OTHER),
         };
-        let resume = [
-            &b"\x02\0\0\0\x0810.0.0.1\x01"[..],
-            &OTHER,
-            b"\x01\0\0\0\0\0\0\0\x05",
-        ];
+        let (five, applied) = (&b"\x01\0\0\0\0\0\0\0\x05"[..], Some(LogIndex::new(5)));
+        let tail = [&b"\0\0\0\x0810.0.0.1\x01"[..], &OTHER, five].concat();
+        let hold = |stored: &[u8], source| {
+            let session = Session {
+                node: NodeId::new(3),
+                grant: grant().1,
+                source,
+                expiry: Some(Timestamp::from_millis(5)),
+                origin: origin.clone(),
+                applied,
+            };
+            let body = [&b"\0\0\0\0\x03"[..], &grant().0, stored, five, &tail].concat();
+            (body, Request::Hold(Box::new(session)))
+        };
+        let key = Some(SecretBytes(vec![8]));
+        let scram = CredentialSource::Scram("a".into(), ScramMechanism::Sha512, key);
+        let resume = Request::Resume(origin.clone(), applied);
         for (body, request) in [
-            (
-                &b"\0\0\0\0\x03\0\0\0\x06User:a"[..],
-                Request::Witness(NodeId::new(3), Principal::user("a")),
+            hold(b"\0", CredentialSource::External),
+            hold(b"\x01\0\0\0\x01a\x02\x01\0\0\0\x01\x08", scram),
+            hold(
+                b"\x02\0\0\0\x01t",
+                CredentialSource::DelegationToken("t".into()),
             ),
-            (b"\x01", Request::Confirm),
-            (
-                &resume.concat(),
-                Request::Resume(origin, Some(LogIndex::new(5))),
-            ),
-            (b"\x03", Request::End),
+            ([&[1][..], &tail].concat(), resume),
+            (vec![2], Request::End),
         ] {
-            let stored = [&[0][..], &KEY, body].concat();
+            let stored = [&[0][..], &KEY, &body].concat();
             assert_eq!(request.encode(&KEY), stored);
             assert_eq!(Request::decode(&stored).unwrap(), (KEY, request));
             assert!(Request::decode(&stored[..stored.len() - 1]).is_err());
@@ -166,16 +241,11 @@ mod tests {
 
     #[test]
     fn stored_responses_of_version_0_are_read() {
-        let grant = Grant {
-            principal: Principal::user("a"),
-            has_secret: true,
-            trusted: Some(vec![OTHER]),
-        };
-        let granted = [&b"\0\x02\0\0\0\x06User:a\x01\x01\0\0\0\x01"[..], &OTHER].concat();
+        let (stored, grant) = grant();
         for (stored, response) in [
             (vec![0, 0], Response::No),
             (vec![0, 1], Response::Yes),
-            (granted, Response::Granted(grant)),
+            ([&[0, 2][..], &stored].concat(), Response::Granted(grant)),
         ] {
             assert_eq!(response.encode(), stored);
             assert_eq!(Response::decode(&stored).unwrap(), response);

@@ -14,8 +14,13 @@ fn at(cluster: &Cluster, id: usize, browser: &Browser) -> Browser {
     }
 }
 
+fn status(cluster: &Cluster, id: usize, browser: &Browser) -> u16 {
+    let browser = at(cluster, id, browser);
+    browser.call("GET /session", &Value::Null).0
+}
+
 #[test]
-fn a_session_works_on_every_node_and_a_logout_also_ends_it_on_a_node_that_missed_it() {
+fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_on_all() {
     let dir = data_dir();
     let addresses = Addresses::loopback(1).unwrap();
     let mut cluster = Cluster::of_voters(addresses, BINARY.as_ref(), dir.path());
@@ -26,22 +31,17 @@ fn a_session_works_on_every_node_and_a_logout_also_ends_it_on_a_node_that_missed
     }
     cluster.start_all().unwrap();
     let log_in = |id, user, password| Browser::log_in(cluster.node(id).unwrap(), user, password);
-    let status = |id, browser: &Browser| {
-        at(&cluster, id, browser)
-            .call("GET /session", &Value::Null)
-            .0
-    };
-    let statuses = |browser: &Browser| [2, 3, 1].map(|id| status(id, browser));
-    // A node makes witnesses only of the nodes that it knows to be active.
+    let statuses = |browser: &Browser| [2, 3, 1].map(|id| status(&cluster, id, browser));
+    // A node shares a session only with the nodes that it knows to be active.
     let deadline = std::time::Instant::now() + crate::wire::READ_MAX;
-    let with_witnesses = || loop {
+    let shared = || loop {
         let browser = log_in(1, "admin", "admin-secret");
         if browser.headers.contains("Session 1-2-3.") || std::time::Instant::now() > deadline {
             break browser;
         }
     };
 
-    let admin = with_witnesses();
+    let admin = shared();
     admin.ok("PUT /users?name=alice", json!({ "password": "old" }));
     // A node that knows the new user also knows all nodes.
     let [_, alice] = [2, 3].map(|id| log_in(id, "alice", "old"));
@@ -57,19 +57,21 @@ fn a_session_works_on_every_node_and_a_logout_also_ends_it_on_a_node_that_missed
     remote.ok("DELETE /session", Value::Null);
     assert_eq!(statuses(&admin), [401; 3]);
 
-    // This logout does not name the home, which therefore never hears of it, as if it were cut off.
-    let missed = with_witnesses();
-    for (id, holders) in [(2, "Session 2."), (3, "Session 3.")] {
-        let mut browser = at(&cluster, id, &missed);
-        browser.headers = browser.headers.replace("Session 1-2-3.", holders);
-        assert_eq!(status(1, &missed), 200, "one witness is enough");
-        browser.ok("DELETE /session", Value::Null);
-    }
-    assert_eq!(statuses(&missed), [401; 3]);
+    let (ended, first) = (shared(), cluster.node(1).unwrap());
+    let kept = shared();
+    let mut alone = at(&cluster, 1, &kept);
+    alone.headers = alone.headers.replace("Session 1-2-3.", "Session 1.");
+    assert_eq!(status(&cluster, 1, &alone), 401);
+    first.pause().unwrap();
+    at(&cluster, 2, &ended).ok("DELETE /session", Value::Null);
+    first.resume().unwrap();
+    assert_eq!(statuses(&ended), [401; 3]);
 
-    let (paused, home) = (with_witnesses(), cluster.node(1).unwrap());
-    home.pause().unwrap();
-    at(&cluster, 2, &paused).ok("DELETE /session", Value::Null);
-    home.resume().unwrap();
-    assert_eq!([1, 2, 3].map(|id| status(id, &paused)), [401; 3]);
+    // The session outlives the node of its login. One holder alone might have missed a logout.
+    cluster.take(1).unwrap().kill().unwrap();
+    assert_eq!([2, 3].map(|id| status(&cluster, id, &kept)), [200; 2]);
+    cluster.start(1).unwrap();
+    assert_eq!(status(&cluster, 1, &kept), 200);
+    cluster.take(2).unwrap().kill().unwrap();
+    assert_eq!(status(&cluster, 3, &kept), 401);
 }

@@ -12,6 +12,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
 
 use super::http::status;
+use super::revocation::console_session;
 use super::*;
 
 const INVALID: &str = r#"{"status":"invalid_token"}"#;
@@ -87,6 +88,26 @@ fn a_token_logs_in_over_sasl_and_http_and_a_bad_one_gets_the_error_of_the_rfc() 
     }
     let signatures = [&good, &foreign].map(|token| token.rsplit_once('.').unwrap().1);
     assert_shows_none_of(node, &signatures);
+}
+
+#[test]
+fn a_console_session_ends_when_its_token_expires() {
+    let dir = data_dir();
+    let file = dir.path().join("jwks.json");
+    std::fs::write(&file, jwks(1)).unwrap();
+    let launcher = with_jwks(dir.path(), &format!("file://{}", file.display()));
+    let node = launcher.start().unwrap();
+    // If the login comes late, the allowed clock skew of 30 s applies.
+    let expiry = wire::recent() / 1000 + 2;
+    let claims = json!({"iss": "idp", "aud": "kafka", "sub": "service", "exp": expiry});
+    let [short, long] = [sign(1, &claims), token(1, "kafka")]
+        .map(|token| console_session(&node, &format!("Bearer {token}")).unwrap());
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while status(&node, "/api/v1/session", &short) != 401 {
+        assert!(Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert_eq!(status(&node, "/api/v1/session", &long), 200);
 }
 
 #[test]

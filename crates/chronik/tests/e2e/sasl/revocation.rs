@@ -5,8 +5,7 @@ use super::tokens::{KEY, create, with_token};
 use super::*;
 
 /// The `Authorization` header of a new console session.
-fn console_session(node: &Node, password: &str) -> Option<String> {
-    let login = basic("alice", password);
+pub(super) fn console_session(node: &Node, login: &str) -> Option<String> {
     let request = format!(
         "POST /api/v1/session HTTP/1.1\r\nHost: localhost\r\nAuthorization: {login}\r\n\
          Content-Length: 2\r\n\r\n{{}}"
@@ -33,7 +32,10 @@ fn ways_in(node: &Node, password: &str) -> Vec<&'static str> {
             "page",
             status(node, "/groups", &basic("alice", password)) == 200,
         ),
-        ("console", console_session(node, password).is_some()),
+        (
+            "console",
+            console_session(node, &basic("alice", password)).is_some(),
+        ),
     ];
     ways.into_iter()
         .filter_map(|(way, is_in)| is_in.then_some(way))
@@ -67,7 +69,7 @@ fn check(enabled: &[&str], in_use: &str) {
     let token = create(&mut open[0], None, -1);
     open.extend(with_token(&node, in_use, &token));
     let is_valid = |session: &str| status(&node, "/api/v1/session", session) == 200;
-    let session = console_session(&node, "old").unwrap();
+    let session = console_session(&node, &basic("alice", "old")).unwrap();
     assert!(is_valid(&session));
 
     admin.set_credential(in_use, "alice", Some("new"));
@@ -76,7 +78,7 @@ fn check(enabled: &[&str], in_use: &str) {
     assert!(!is_valid(&session));
     assert!(open.iter_mut().all(Client::is_served), "as in Kafka");
 
-    let session = console_session(&node, "new").unwrap();
+    let session = console_session(&node, &basic("alice", "new")).unwrap();
     admin.set_credential(in_use, "alice", None);
     for password in ["old", "new"] {
         assert_eq!(ways_in(&node, password), [""; 0]);
