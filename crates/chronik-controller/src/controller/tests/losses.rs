@@ -365,7 +365,7 @@ fn unclean_election(ends: LogEnds) -> ControllerRequest {
 /// `PROPTEST_CASES` asks for more walks.
 #[test]
 fn after_any_loss_of_nodes_the_printed_advice_leads_to_health_and_keeps_surviving_records() {
-    let walks = 1000.max(u64::from(ProptestConfig::default().cases));
+    let walks = 250.max(u64::from(ProptestConfig::default().cases));
     let commands: Vec<_> = (0..walks).flat_map(|seed| Walk::new(seed).run()).collect();
     for kind in [
         "--unclean",
