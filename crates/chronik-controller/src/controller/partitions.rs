@@ -240,17 +240,21 @@ fn alter_one(
 }
 
 /// Removes the followers with a full disk that `isr` does not need, those that are joining first. The high
-/// watermark would otherwise wait for them until they lag.
+/// watermark would otherwise wait for them until they lag. Once all new replicas of a reassignment are in
+/// sync, those that it removes do not count: it could never end without the full ones.
 fn drop_full_followers(
     image: &MetadataImage,
     isr: &mut Vec<NodeId>,
     before: &PartitionRegistration,
     min_isr: usize,
 ) {
+    let (former, target) = (before.former_replicas(), before.target_replicas());
+    let is_ending = (target.iter()).all(|node| former.contains(node) || isr.contains(node));
+    let counts = |node: &&NodeId| !is_ending || target.contains(node);
     for is_member in [false, true] {
         for node in image.full_brokers() {
             let is_chosen = before.leader != Some(node) && before.isr.contains(&node) == is_member;
-            if is_chosen && isr.len() > min_isr {
+            if is_chosen && isr.iter().filter(counts).count() > min_isr {
                 isr.retain(|other| *other != node);
             }
         }

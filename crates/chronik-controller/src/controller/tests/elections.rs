@@ -265,6 +265,21 @@ fn a_broker_with_a_full_disk_is_in_an_isr_only_while_that_is_too_small_without_i
 }
 
 #[test]
+fn a_new_node_relieves_any_of_three_full_ones() {
+    for target in [[4, 2, 3], [1, 4, 3], [1, 2, 4]] {
+        let mut world = World::of_nodes(4);
+        world.manual("a", &[1, 2, 3]);
+        for id in [3, 2, 1] {
+            world.status(id, WantedStatus::DiskFull);
+        }
+        world.accept(super::operations::reassign("a", 0, &target));
+        world.advance(1);
+        world.catch_up();
+        assert_eq!(world.replica_sets("a"), [target]);
+    }
+}
+
+#[test]
 fn a_leader_with_a_damaged_log_leads_again_only_once_it_is_in_sync_again() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2, 3]);
