@@ -75,7 +75,11 @@ class Kubelet:
     def run_pod(self, pod: Object, deleted: threading.Event) -> None:
         name, labels = pod["metadata"]["name"], pod["metadata"]["labels"]
         path, node = f"{PROD}/pods/{name}", f"worker-{int(labels.get('apps.kubernetes.io/pod-index', 0)) % 3}"
-        self.api.create(f"{path}/binding", name, target={"kind": "Node", "name": node})
+        try:
+            self.api.create(f"{path}/binding", name, target={"kind": "Node", "name": node})
+        except FileNotFoundError:
+            # The API server deletes a pod without a Kubernetes node at once.
+            return
         pod["spec"]["nodeName"], pod["status"]["hostIP"] = node, NODES[node]
         network = Container(name)
         dns_name = f"{name}.{pod['spec'].get('subdomain')}.prod.svc.cluster.local"
@@ -106,7 +110,13 @@ class Kubelet:
         """Runs a container to its end, and again after a failure if the pod asks for that."""
         name = pod["metadata"]["name"]
         while not deleted.is_set():
-            process = self.engine.start(self.container(pod, spec, network))
+            try:
+                container = self.container(pod, spec, network)
+            except FileNotFoundError:
+                # Helm may delete a Job's service account before its pod.
+                deleted.wait(POLL)
+                continue
+            process = self.engine.start(container)
             while process.poll() is None:
                 if deleted.wait(0.05):
                     process.kill()
