@@ -73,6 +73,8 @@ pub(crate) enum PeerApiKey {
     WallClock,
     /// Where a node's logs of offline partitions end.
     LogEnds,
+    /// The log start offsets and high watermarks of partitions that the node leads.
+    LogBounds,
     /// A request that a node's console makes for its user.
     Console,
     /// Records, checks or ends a console session.
@@ -101,12 +103,13 @@ impl PeerApiKey {
             Self::WriteMarkers => 10_151,
             Self::WallClock => 10_177,
             Self::LogEnds => 10_178,
+            Self::LogBounds => 10_179,
             Self::Console => 10_190,
             Self::Session => 10_191,
         }
     }
 
-    const OWN: [Self; 18] = [
+    const OWN: [Self; 19] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -123,6 +126,7 @@ impl PeerApiKey {
         Self::WriteMarkers,
         Self::WallClock,
         Self::LogEnds,
+        Self::LogBounds,
         Self::Console,
         Self::Session,
     ];

@@ -19,7 +19,8 @@ pub enum ChronikVersion {
     ///
     /// - The cleaner and removal offsets in replica and range fetches.
     /// - The peer message that reads a voter's clock, and the owner in a value of `__transaction_state`.
-    /// - The peer messages of console sessions, and the console's requests for a node's history.
+    /// - The peer messages of console sessions.
+    /// - The console's requests for a node's history, and the peer message that reads log bounds for it.
     /// - The peer message that reads log ends, and the controller requests that elect by them, recreate
     ///   partitions, and shrink partitions for a removal.
     Maintenance = 6,

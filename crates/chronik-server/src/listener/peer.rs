@@ -414,6 +414,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::Session) => Box::pin(sessions::respond(&services.broker, body)).await,
         Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&services.broker.env.clock)),
         Some(PeerApiKey::LogEnds) => services.broker.serve_log_ends(body),
+        Some(PeerApiKey::LogBounds) => services.broker.serve_log_bounds(body),
         Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {

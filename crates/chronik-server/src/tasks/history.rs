@@ -1,10 +1,11 @@
 //! Samples the node's traffic and its groups' lag for the console's charts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::Broker;
-use crate::telemetry::history::TrafficCounters;
+use crate::telemetry::history::{GroupTotals, TrafficCounters};
 
 const GROUPS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -26,7 +27,16 @@ pub(crate) async fn sample_groups(node: Arc<Broker>) {
     let clock = &node.env.clock;
     loop {
         clock.sleep_until(clock.now() + GROUPS_INTERVAL).await;
-        let totals = node.groups.totals(&node.image()).await;
+        let groups = node.groups.commits(&node.image()).await;
+        let mut partitions = BTreeSet::new();
+        for (_, commits) in &groups {
+            partitions.extend(commits.iter().map(|(partition, _)| *partition));
+        }
+        let bounds = node.log_bounds(partitions).await;
+        let mut totals = Vec::new();
+        for (name, commits) in groups {
+            totals.extend(GroupTotals::of(&commits, &bounds).map(|sum| (name, sum)));
+        }
         node.history.groups.lock().record(clock.now(), totals);
     }
 }

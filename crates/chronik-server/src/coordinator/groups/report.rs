@@ -1,6 +1,6 @@
 //! Groups on `/metrics` and `/groups`: counts, members, committed offsets and lag.
 
-mod totals;
+mod commits;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! The lag and the offsets of groups that this node has coordinated in the last hour.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
-use chronik_types::{Instant, TopicId};
+use chronik_types::{Instant, Offset, PartitionId, TopicId};
 use serde_json::{Value, json};
 
 use super::{SPAN, millis};
@@ -20,11 +21,11 @@ pub(crate) struct GroupHistory(BTreeMap<String, Series>);
 /// Sums over the partitions for which a group has committed an offset.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct GroupTotals {
-    pub(crate) topics: BTreeSet<TopicId>,
-    pub(crate) partitions: u32,
-    pub(crate) lag: i64,
-    pub(crate) high_watermarks: i64,
-    pub(crate) committed_offsets: i64,
+    topics: BTreeSet<TopicId>,
+    partitions: u32,
+    lag: i64,
+    high_watermarks: i64,
+    committed_offsets: i64,
 }
 
 #[derive(Default)]
@@ -80,6 +81,28 @@ impl GroupHistory {
     }
 }
 
+impl GroupTotals {
+    /// `bounds` has log start offsets and high watermarks. `None` if it lacks a partition, because the
+    /// sums would understate the lag.
+    pub(crate) fn of(
+        commits: &[((TopicId, PartitionId), Offset)],
+        bounds: &BTreeMap<(TopicId, PartitionId), Range<Offset>>,
+    ) -> Option<Self> {
+        let mut totals = Self::default();
+        for (partition, committed) in commits {
+            let log = bounds.get(partition)?;
+            let (start, end, committed) = (log.start.get(), log.end.get(), committed.get());
+            totals.topics.insert(partition.0);
+            totals.partitions += 1;
+            totals.lag += end - committed.max(start).min(end);
+            totals.high_watermarks += end;
+            // A client can commit any offset.
+            totals.committed_offsets = totals.committed_offsets.saturating_add(committed);
+        }
+        Some(totals)
+    }
+}
+
 impl Series {
     fn push(&mut self, at: Instant, totals: GroupTotals) {
         if !self.topics.is_subset(&totals.topics) {
@@ -119,6 +142,19 @@ mod tests {
 
     fn samples(history: &GroupHistory, name: &str) -> usize {
         history.0.get(name).map_or(0, |series| series.samples.len())
+    }
+
+    #[test]
+    fn the_lag_counts_only_records_that_exist_and_needs_every_partition() {
+        let topic = TopicId::new(Uuid::from_bytes([1; 16]));
+        let key = |id| (topic, PartitionId::new(id));
+        let mut bounds = BTreeMap::new();
+        bounds.extend((0..3).map(|id| (key(id), Offset::new(10)..Offset::new(30))));
+        let commits = [(0, 25), (1, 0), (2, i64::MAX), (3, 0)];
+        let commits = commits.map(|(id, offset)| (key(id), Offset::new(offset)));
+        let totals = GroupTotals::of(&commits[..3], &bounds).unwrap();
+        assert_eq!((totals.lag, totals.high_watermarks), (25, 90));
+        assert!(GroupTotals::of(&commits, &bounds).is_none());
     }
 
     #[test]

@@ -1,0 +1,142 @@
+//! The log start offset and the high watermark of any partition, for the history of groups' lag.
+//!
+//! ```text
+//! request:  version u8, list of (topic id, partition i32)
+//! response: version u8, list of optional (log start offset i64, high watermark i64) in the order of the request
+//! ```
+//! A leader gets a request only if this node has no in-sync replica, and if the leader supports level 6 of
+//! `chronik.version`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_controller::codec::DecodeError;
+use chronik_types::{ChronikVersion, NodeId, Offset, PartitionId, TopicId};
+
+use super::Broker;
+use super::message_format::MessageFormat;
+use super::node_reports::level_max;
+use crate::peer::{Channel, PeerApiKey};
+
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a message about log bounds",
+    version: 0,
+};
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+
+type Key = (TopicId, PartitionId);
+/// From the log start offset to the high watermark.
+type Bounds = Range<Offset>;
+
+impl Broker {
+    /// A partition is left out if it is offline, or if its leader does not respond in time.
+    pub(crate) async fn log_bounds(&self, partitions: BTreeSet<Key>) -> BTreeMap<Key, Bounds> {
+        let (image, clock) = (self.image(), &self.env.clock);
+        let (mut found, mut remote) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<Key>>::new());
+        for key in partitions {
+            if let Some(bounds) = self.local_bounds(&image, key) {
+                found.insert(key, bounds);
+            } else if let Some(leader) = self.remote_leader(&image, key) {
+                remote.entry(leader).or_default().push(key);
+            }
+        }
+        let mut calls = Vec::new();
+        for (node, keys) in remote {
+            if let Some(address) = self.peers.address(node) {
+                let (channel, key) = (Channel::Console, PeerApiKey::LogBounds);
+                let call = (self.peers).call(node, &address, channel, key, encode_request(&keys));
+                calls.push((keys, call));
+            }
+        }
+        let deadline = clock.now() + RESPONSE_MAX;
+        for (keys, call) in calls {
+            let response = tokio::select! {
+                biased;
+                response = call => response.ok(),
+                () = clock.sleep_until(deadline) => None,
+            };
+            let reported = response.and_then(|bytes| decode_response(&bytes).ok());
+            let reported = keys.into_iter().zip(reported.unwrap_or_default());
+            found.extend(reported.filter_map(|(key, bounds)| Some((key, bounds?))));
+        }
+        found
+    }
+
+    /// Responds to another node.
+    pub(crate) fn serve_log_bounds(&self, body: &[u8]) -> Result<Bytes, String> {
+        let keys = decode_request(body).map_err(|error| error.to_string())?;
+        let image = self.image();
+        let bounds = keys.into_iter().map(|key| self.local_bounds(&image, key));
+        Ok(encode_response(&bounds.collect::<Vec<_>>()))
+    }
+
+    /// A replica outside the ISR may lack most of the log, so it does not count.
+    fn local_bounds(&self, image: &MetadataImage, (topic, id): Key) -> Option<Bounds> {
+        let state = image.topic_by_id(topic)?.partition(id)?;
+        let replica = self.replicas.get(topic, id).ok()?;
+        let is_current = state.isr.contains(&self.config.node_id) && replica.check_online().is_ok();
+        is_current.then(|| replica.log_offsets().log_start..replica.high_watermark())
+    }
+
+    fn remote_leader(&self, image: &MetadataImage, (topic, id): Key) -> Option<NodeId> {
+        let leader = image.topic_by_id(topic)?.partition(id)?.leader?;
+        let can_respond = level_max(image.broker(leader)?) >= ChronikVersion::Maintenance as i16;
+        (can_respond && leader != self.config.node_id).then_some(leader)
+    }
+}
+
+fn encode_request(keys: &[Key]) -> Bytes {
+    FORMAT.encode(|w| {
+        w.list(keys.iter(), |w, (topic, partition)| {
+            w.uuid(topic.get());
+            w.i32(partition.get());
+        });
+    })
+}
+
+fn decode_request(bytes: &[u8]) -> Result<Vec<Key>, DecodeError> {
+    FORMAT.decode(bytes, |r| {
+        r.list(|r| Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?))))
+    })
+}
+
+fn encode_response(all: &[Option<Bounds>]) -> Bytes {
+    FORMAT.encode(|w| {
+        w.list(all.iter(), |w, bounds| {
+            w.option(bounds.as_ref(), |w, bounds| {
+                w.i64(bounds.start.get());
+                w.i64(bounds.end.get());
+            });
+        });
+    })
+}
+
+fn decode_response(bytes: &[u8]) -> Result<Vec<Option<Bounds>>, DecodeError> {
+    FORMAT.decode(bytes, |r| {
+        r.list(|r| r.option(|r| Ok(Offset::new(r.i64()?)..Offset::new(r.i64()?))))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn stored_messages_of_version_0_are_read() {
+        let request = b"\0\0\0\0\x01aaaaaaaaaaaaaaaa\0\0\0\x02";
+        let topic = TopicId::new(Uuid::from_bytes([b'a'; 16]));
+        let key = (topic, PartitionId::new(2));
+        assert_eq!(decode_request(request), Ok(vec![key]));
+        assert_eq!(encode_request(&[key]), request[..]);
+
+        let response = b"\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x09";
+        let bounds = vec![None, Some(Offset::new(3)..Offset::new(9))];
+        assert_eq!(encode_response(&bounds), response[..]);
+        assert_eq!(decode_response(response), Ok(bounds));
+    }
+}
