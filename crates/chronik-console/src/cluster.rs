@@ -182,7 +182,7 @@ impl Cluster {
     ) -> BTreeMap<Place, i64> {
         let mut requests = list_offsets_requests(topics, position);
         // A node that has just timed out would only delay the page again.
-        requests.retain(|(node, _)| !unavailable.0.contains_key(node));
+        requests.retain(|(node, _)| !unavailable.contains(*node));
         let mut offsets = BTreeMap::new();
         for (_, response) in self.ask_each(requests, 8, unavailable).await {
             for topic in response.topics {
@@ -224,6 +224,10 @@ impl Cluster {
 impl Unavailable {
     pub(crate) fn add(&mut self, node: NodeId, error: &ClientError) {
         self.0.entry(node).or_insert_with(|| describe_error(error));
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
     }
 
     pub(crate) fn json(&self) -> Value {

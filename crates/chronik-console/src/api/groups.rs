@@ -48,6 +48,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         if let Some(partitions) = &mut partitions {
             keep_existing(partitions, &bounds);
         }
+        let known = partitions.iter().flatten().filter_map(Progress::unread);
         let described = states.described.get(&group.group);
         let events = described.and_then(|group| group.events.as_deref());
         let last_rebalance = events.unwrap_or_default().iter().rev().find_map(|event| {
@@ -64,6 +65,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             "recent_rebalances": described.map(|group| super::rebalances::recent(call, group)),
             "topics": topic_names(partitions.iter().flatten()),
             "lag": partitions.as_deref().and_then(lag::total),
+            "known_lag": known.fold(0, i64::saturating_add),
         })
     });
     Ok(json!({ "items": items.collect::<Value>(), "unavailable": unavailable.json() }))

@@ -45,7 +45,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             let size = leader_bytes(&sizes, &place, partition);
             bytes = bytes.zip(size).map(|(sum, size)| sum + size);
         }
-        let health = TopicHealth::of(topic, details.get(name));
+        let health = TopicHealth::of(topic, details.get(name), &unavailable);
         json!({
             "name": name,
             "internal": topic.internal,
@@ -108,7 +108,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         "name": name,
         "id": topic.id.map(|id| id.to_string()),
         "internal": topic.internal,
-        "replication_factor": TopicHealth::of(&topic, details).replication_factor.unwrap_or(0),
+        "replication_factor": TopicHealth::of(&topic, details, &unavailable).replication_factor.unwrap_or(0),
         "operations": operations.get(name).cloned().unwrap_or_default(),
         "partitions": partitions.collect::<Value>(),
         "unavailable": unavailable.json(),

@@ -368,6 +368,7 @@ const listedGroup = object({
   members: maybeInteger,
   topics: array(string),
   lag: maybeInteger,
+  known_lag: about("The lag in the partitions that are available; `lag` is null if one is not.", integer),
   recent_rebalances: about(RECENT_REBALANCES, maybeInteger),
   last_rebalance: nullable(object({ at_ms: integer, what: string })),
 });

@@ -15,6 +15,7 @@ const [DESKTOP, PHONE] = [
 const PAGES = [
   "overview",
   "topics",
+  `topics/${LONG}/records`,
   `topics/${LONG}/partitions`,
   `topics/${LONG}/consumers`,
   `topics/${LONG}/configuration`,
@@ -235,6 +236,13 @@ test("no page of the incident needs horizontal scrolling, and a phone shows a gr
   }
 });
 
+test("a group with offline partitions shows the part of its lag that is known", async () => {
+  await show(tab, "groups");
+  assert.match(await page.locator("tr", { hasText: "settlement" }).locator("[data-label=Lag]").innerText(), /^≥ \d/);
+  await page.getByRole("link", { name: "settlement" }).click();
+  await tab.sees("The current figures leave out 4 unavailable partitions.");
+});
+
 test("the moves are cancelled after a dry run, and the cluster recovers", async () => {
   await tab.go("overview");
   await tab.click("Cancel moves");
@@ -247,4 +255,17 @@ test("the moves are cancelled after a dry run, and the cluster recovers", async 
   await until("the cluster is healthy", async () => (await cluster.api("GET /cluster")).healthy);
   await tab.sees("Healthy.");
   await tab.sees(/The charts may lack the traffic of node 3/);
+});
+
+test("without a quorum the first row names the nodes that are down, and their partitions are offline", async () => {
+  await page.goto("about:blank");
+  await Promise.all([cluster.kill(2), cluster.kill(3)]);
+  // The session has ended with its other holders.
+  await tab.go("overview");
+  await tab.logIn("admin");
+  await tab.sees("No active controller: node 2 and node 3 are down.");
+  await assertOnFirstScreen(page.locator(".cause", { hasText: "next step" }));
+  await tab.shoot("no-controller");
+  await tab.go("topics");
+  await page.locator("tr", { hasText: LONG }).getByText("8 offline").waitFor();
 });

@@ -6,13 +6,14 @@ use chronik_client::{ReplicatedTopic, Topic};
 use chronik_controller::acl::{AclOperation, Resource};
 
 use crate::api::Call;
-use crate::cluster::Topics;
+use crate::cluster::{Topics, Unavailable};
 
 /// A replica that a move is adding counts neither as missing nor towards the replication factor.
 #[derive(Default)]
 pub(super) struct TopicHealth {
     /// The lowest of the partitions.
     pub(super) replication_factor: Option<usize>,
+    /// Includes the partitions whose leader does not respond: without a controller it stays the leader.
     pub(super) offline: usize,
     /// Of the partitions with a leader.
     pub(super) under_replicated: usize,
@@ -21,7 +22,11 @@ pub(super) struct TopicHealth {
 }
 
 impl TopicHealth {
-    pub(super) fn of(topic: &Topic, details: Option<&ReplicatedTopic>) -> Self {
+    pub(super) fn of(
+        topic: &Topic,
+        details: Option<&ReplicatedTopic>,
+        unavailable: &Unavailable,
+    ) -> Self {
         let mut health = Self::default();
         for (id, partition) in &topic.partitions {
             let detail = details.and_then(|topic| topic.partitions.get(id));
@@ -31,7 +36,7 @@ impl TopicHealth {
             let lowest = health.replication_factor.unwrap_or(settled).min(settled);
             health.replication_factor = Some(lowest);
             let is_under_min = detail.and_then(|d| d.min_isr).is_some_and(|n| in_sync < n);
-            if partition.leader.is_none() {
+            if partition.leader.is_none_or(|id| unavailable.contains(id)) {
                 health.offline += 1;
             } else if is_under_min || in_sync < settled {
                 health.under_replicated += 1;

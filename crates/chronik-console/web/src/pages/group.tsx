@@ -6,7 +6,7 @@ import { call, useQuery } from "../api";
 import { atLeast, compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Empty, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
+import { Badge, Empty, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
 import { Chart, type Point } from "../ui/chart";
 import { Action } from "../ui/dialog";
 import { PARTITION } from "../ui/names";
@@ -72,7 +72,9 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
             <Figures group={group} samples={samples} />
             <Section title="Partitions">
               <Table
-                rows={group.partitions}
+                rows={group.partitions.toSorted(
+                  (a, b) => Number(b.high_watermark === null) - Number(a.high_watermark === null),
+                )}
                 columns={partitionColumns(group)}
                 empty={<Empty title="No offsets and no assignments" />}
               />
@@ -103,6 +105,11 @@ function Figures({ group, samples: live }: { group: Group; samples: Sample[] }):
   // The history has only partitions with a commit, so it would understate this group's lag.
   const isComparable = group.partitions.every((row) => row.committed_offset !== null || !row.lag);
   const samples = withHistory(live, isComparable ? (history?.items ?? []) : [], loadedAt);
+  const unknown = group.partitions.filter((row) => row.high_watermark === null).length;
+  const omissions = [
+    unknown > 0 && `The current figures leave out ${counted(unknown, "unavailable partition")}.`,
+    !isComparable && "The charts begin when the page was opened, because a partition has no committed offset.",
+  ].filter(Boolean);
   const times = group.partitions.flatMap((row) => (row.lag ? (row.lag_ms ?? []) : []));
   const lag = sum(group.partitions, (row) => row.lag);
   const rates = samples.flatMap(({ time, rates }): Point[] => (rates ? [[time, rates.consumed, rates.produced]] : []));
@@ -132,6 +139,7 @@ function Figures({ group, samples: live }: { group: Group; samples: Sample[] }):
         <Chart title="Lag" series={["records"]} points={samples.map(({ time, lag }) => [time, lag])} format={compact} />
         <Chart title="Records per second" series={["consumed", "produced"]} points={rates} format={compact} />
       </div>
+      {omissions.length > 0 && <small class="footnote">{omissions.join(" ")}</small>}
     </>
   );
 }
@@ -163,11 +171,14 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
       label: "Lag",
       kind: "number",
       value: (row) => row.lag,
-      cell: (row) => (
-        <Meter share={(row.lag ?? 0) / highest} tone="warn">
-          {count(row.lag)}
-        </Meter>
-      ),
+      cell: (row) =>
+        row.high_watermark === null ? (
+          <Badge tone="bad">unavailable</Badge>
+        ) : (
+          <Meter share={(row.lag ?? 0) / highest} tone="warn">
+            {count(row.lag)}
+          </Meter>
+        ),
     },
     { label: "Lag in time", kind: "number", value: (row) => row.lag_ms, cell: (row) => duration(row.lag_ms) },
   ];

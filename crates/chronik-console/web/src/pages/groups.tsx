@@ -26,23 +26,33 @@ const COLUMNS: Column<Group>[] = [
   {
     label: "Lag",
     kind: "number",
-    value: (group) => group.lag,
-    cell: ({ lag }) => (lag ? <strong>{count(lag)}</strong> : <span class="muted">{count(lag)}</span>),
+    value: (group) => group.known_lag,
+    cell: ({ lag, known_lag: known }) =>
+      lag === 0 ? (
+        <span class="muted">0</span>
+      ) : lag !== null ? (
+        <strong>{count(lag)}</strong>
+      ) : (
+        <span title="Some of the group's partitions or offsets are unavailable">
+          <Badge tone="warn">{known > 0 ? `≥ ${count(known)}` : "unknown"}</Badge>
+        </span>
+      ),
   },
   {
     label: "Topics",
     kind: "wide",
-    cell: ({ topics }) => (
-      <span class="muted">
-        {topics.slice(0, 3).map((topic, index) => (
-          <Fragment key={topic}>
-            {index > 0 && ", "}
-            <Name name={topic} />
-          </Fragment>
-        ))}
-        {topics.length > 3 && ` and ${count(topics.length - 3)} more`}
-      </span>
-    ),
+    cell: ({ topics }) =>
+      topics.length > 0 && (
+        <span class="muted">
+          {topics.slice(0, 3).map((topic, index) => (
+            <Fragment key={topic}>
+              {index > 0 && ", "}
+              <Name name={topic} />
+            </Fragment>
+          ))}
+          {topics.length > 3 && ` and ${count(topics.length - 3)} more`}
+        </span>
+      ),
   },
   {
     label: "State",
@@ -76,19 +86,18 @@ export function GroupTable({ query }: { query: Query<Response<"GET /groups">> })
   );
 }
 
+function summary(groups: Group[]): string {
+  const lagging = groups.filter((group) => group.known_lag > 0).length;
+  const unknown = groups.filter((group) => group.lag === null && group.known_lag === 0).length;
+  return `${counted(groups.length, "group")}, ${count(lagging)} with lag${unknown > 0 ? `, ${count(unknown)} unknown` : ""}`;
+}
+
 export function GroupsPage(): JSX.Element {
   const query = useQuery("GET /groups", 5000);
   const groups = query.data?.items;
   return (
     <>
-      <Header
-        title="Groups"
-        about={
-          groups
-            ? `${counted(groups.length, "group")}, ${count(groups.filter((group) => group.lag).length)} with lag`
-            : "Loading"
-        }
-      />
+      <Header title="Groups" about={groups ? summary(groups) : "Loading"} />
       <Filter label="Filter by group, state or topic" />
       <GroupTable query={query} />
     </>

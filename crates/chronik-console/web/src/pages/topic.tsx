@@ -99,6 +99,7 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
           </a>
         </>
       )}
+      {row.leader !== null && row.high_watermark === null && <Badge tone="bad">no response from the leader</Badge>}
       {row.adding_replicas.length > 0 && <Badge>moving</Badge>}{" "}
       {row.leader !== null && row.isr.length < row.replicas.length - row.adding_replicas.length && (
         <a href={href(["why", "replicas"], { q: topic.name })}>Why is it out of sync?</a>
@@ -115,7 +116,12 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
       cell: (row) => <a href={topicHref(topic.name, "records", { partition: row.partition })}>{row.partition}</a>,
     },
     { label: "Leader", value: (row) => row.leader },
-    { label: "Replicas", cell: (row) => <Nodes nodes={row.replicas} inSync={row.leader === null ? [] : row.isr} /> },
+    {
+      label: "Replicas",
+      cell: (row) => (
+        <Nodes nodes={row.replicas} inSync={row.leader === null ? [] : row.isr} adding={row.adding_replicas} />
+      ),
+    },
     { label: "", kind: "wide", cell: state },
     { label: "Start offset", kind: "number", value: (row) => row.log_start_offset },
     { label: "Last stable offset", kind: "number", value: (row) => row.last_stable_offset },
@@ -131,7 +137,9 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
   return (
     <>
       <Table
-        rows={topic.partitions.toSorted((a, b) => Number(b.leader === null) - Number(a.leader === null))}
+        rows={topic.partitions.toSorted(
+          (a, b) => Number(b.high_watermark === null) - Number(a.high_watermark === null),
+        )}
         columns={columns}
         empty={null}
       />

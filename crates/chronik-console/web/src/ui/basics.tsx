@@ -226,19 +226,22 @@ export function Filter({ label, children }: { label: string } & Children): JSX.E
   );
 }
 
-/** Node ids; those outside `inSync` are marked. */
-export function Nodes({ nodes, inSync = nodes }: { nodes: number[]; inSync?: number[] }): JSX.Element {
+/** Node ids; those outside `inSync` are marked as missing, unless a move is `adding` them. */
+export function Nodes(props: { nodes: number[]; inSync?: number[]; adding?: number[] }): JSX.Element {
+  const { nodes, inSync = nodes, adding = [] } = props;
   return (
     <span class="nodes">
-      {nodes.map((node) => (
-        <span
-          key={node}
-          class={inSync.includes(node) ? "" : "bad"}
-          title={inSync.includes(node) ? undefined : "Not in sync"}
-        >
-          {node}
-        </span>
-      ))}
+      {nodes.map((node) => {
+        const isAdded = adding.includes(node);
+        const isMissing = !isAdded && !inSync.includes(node);
+        const title = isAdded ? "Being added by a move" : isMissing ? "Not in sync" : undefined;
+        return (
+          <span key={node} class={isMissing ? "bad" : ""} title={title}>
+            {isAdded && "+"}
+            {node}
+          </span>
+        );
+      })}
     </span>
   );
 }

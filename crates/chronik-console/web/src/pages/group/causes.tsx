@@ -7,14 +7,11 @@ import type { Item } from "../../openapi";
 import { href, topicHref } from "../../route";
 import { Notice } from "../../ui/basics";
 import { SPAN_MS_MAX } from "../../ui/chart";
+import { Name } from "../../ui/names";
 import type { Group } from "../group";
 
 type Row = Group["partitions"][number];
 
-const LINKS: Record<string, [string, string]> = {
-  open_transaction: ["transactions", "Which transaction?"],
-  offline: ["replicas", "See the replicas"],
-};
 /** With one of these findings, consumers that make no progress are not at fault. */
 const BLOCKING = ["rebalancing", "no_members", "offline", "open_transaction"];
 const STALL_MS_MIN = 15_000;
@@ -97,7 +94,7 @@ function Progress({ group, sample }: { group: Group; sample?: Sample }): JSX.Ele
     const { topic, partition, committed_offset: offset } = stall.row;
     return (
       <Notice tone="warn">
-        {topic}-{partition}
+        <Name name={topic} />-{partition}
         {others.length > 0 && ` and ${counted(others.length, "other partition")}`}: nothing was committed for{" "}
         {duration(stall.forMs)}. The consumer may be stuck at{" "}
         <a href={topicHref(topic, "records", { from: "offset", partition, offset: offset ?? 0 })}>the next record</a>,{" "}
@@ -117,12 +114,24 @@ function Progress({ group, sample }: { group: Group; sample?: Sample }): JSX.Ele
 }
 
 export function Causes({ group, sample }: { group: Group; sample?: Sample }): JSX.Element {
+  const findings = group.findings.toSorted((a, b) => Number(b.cause === "offline") - Number(a.cause === "offline"));
   return (
     <>
       {!group.findings.some(({ cause }) => BLOCKING.includes(cause)) && <Progress group={group} sample={sample} />}
-      {group.findings.map(({ cause, text, topic }) => (
-        <Notice key={cause} tone="warn">
-          {text} {LINKS[cause] && <a href={href(["why", LINKS[cause][0]], { q: topic ?? "" })}>{LINKS[cause][1]}</a>}
+      {findings.map(({ cause, text, topic }) => (
+        <Notice key={cause} tone={cause === "offline" ? "bad" : "warn"}>
+          {topic && text.startsWith(topic) ? (
+            <>
+              <Name name={topic} />
+              {text.slice(topic.length)}
+            </>
+          ) : (
+            text
+          )}{" "}
+          {cause === "offline" && <a href={href(["overview"])}>See the cause</a>}
+          {cause === "open_transaction" && (
+            <a href={href(["why", "transactions"], { q: topic ?? "" })}>Which transaction?</a>
+          )}
         </Notice>
       ))}
     </>

@@ -14,6 +14,7 @@ type PartitionCause = Cluster["partition_causes"][number];
 const TOPICS_SHOWN = 3;
 /** The status's counts of partitions, which the headline has. */
 const PARTITION_COUNT = /^[\d,]+ partitions? (is|are) (offline|read-only|under min ISR|under-replicated)$/;
+const NEXT_STEP = "next step: ";
 const EFFECTS: Record<string, string> = {
   offline: "Clients can neither produce nor consume.",
   "read-only": "Producers are rejected.",
@@ -23,7 +24,7 @@ const EFFECTS: Record<string, string> = {
 
 export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
   const rows = (texts: string[], tone: Tone, badge: string): JSX.Element[] =>
-    texts.map((text, index) => <Cause key={index} tone={tone} badge={badge} title={<Message text={text} />} />);
+    texts.map((text, index) => <Cause key={badge + index} tone={tone} badge={badge} title={<Message text={text} />} />);
   const causes = (affectsClients: boolean): JSX.Element[] =>
     cluster.partition_causes
       .filter((cause) => (cause.state !== "under-replicated") === affectsClients)
@@ -31,8 +32,10 @@ export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
   const counts = cluster.problems.filter((text) => PARTITION_COUNT.test(text));
   const problems = cluster.problems.filter((text) => !PARTITION_COUNT.test(text));
   // The status names a missing controller first. Nothing else recovers without one.
-  const quorum = cluster.metadata ? [] : problems.splice(0, 1);
-  const remarks = [...rows(cluster.warnings, "warn", "warning"), ...rows(cluster.notes, "plain", "note")];
+  const [quorum] = cluster.metadata ? [] : problems.splice(0, 1);
+  const advice = cluster.notes.filter((text) => text.startsWith(NEXT_STEP)).map((text) => text.slice(NEXT_STEP.length));
+  const notes = cluster.notes.filter((text) => !text.startsWith(NEXT_STEP));
+  const remarks = [...rows(cluster.warnings, "warn", "warning"), ...rows(notes, "plain", "note")];
   return (
     <div class="card causes">
       {cluster.healthy ? (
@@ -47,13 +50,29 @@ export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
           )}
         </Notice>
       )}
-      {rows(quorum, "bad", "no controller")}
+      {quorum && <NoController cluster={cluster} problem={quorum} />}
+      {quorum && rows(advice, "plain", "next step")}
       <FirstRows rows={causes(true)} max={3} noun="causes that affect clients" />
       <FirstRows rows={rows(problems, "bad", "problem")} max={3} noun="problems" />
+      {!quorum && rows(advice, "plain", "next step")}
       <FirstRows rows={causes(false)} max={2} noun="causes of under-replication" />
       <FirstRows rows={remarks} max={3} noun="warnings and notes" />
     </div>
   );
+}
+
+function NoController({ cluster, problem }: { cluster: Cluster; problem: string }): JSX.Element {
+  const down = cluster.nodes.filter(({ state }) => state === "fenced" || state === "no answer");
+  const nodes = down.map(({ node }) => `node ${node}`).join(" and ");
+  const title = (
+    <>
+      <strong>
+        {nodes ? `No active controller: ${nodes} ${down.length > 1 ? "are" : "is"} down.` : <Message text={problem} />}
+      </strong>{" "}
+      Until a majority of the voters is connected, no leader is elected and no metadata can change.
+    </>
+  );
+  return <Cause tone="bad" badge="no controller" title={title} />;
 }
 
 const identity = (cause: PartitionCause): string =>

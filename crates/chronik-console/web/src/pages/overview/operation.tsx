@@ -111,6 +111,8 @@ function total(plan: Plan, { operation }: Request, cancelled: string): string {
 function Preview({ plan, request }: { plan: Plan; request: Request }): JSX.Element {
   const { maintenance, refusal } = plan;
   const kept = counted(maintenance?.leaderships_kept ?? 0, "partition");
+  const isDrain = request.operation === "drain" && refusal === null;
+  const shrunk = new Set(plan.moves.filter((move) => move.to.length < move.from.length).map((move) => move.topic));
   return (
     <>
       {refusal === null ? (
@@ -125,6 +127,9 @@ function Preview({ plan, request }: { plan: Plan; request: Request }): JSX.Eleme
         <Notice tone="bad">
           <strong>Not possible.</strong> <Message text={refusal} />
         </Notice>
+      )}
+      {isDrain && shrunk.size > 0 && (
+        <Notice tone="warn">Too few nodes remain, so these topics lose a replica: {[...shrunk].join(", ")}.</Notice>
       )}
       {!!maintenance?.leaderships_kept && (
         <Notice tone="warn">
