@@ -5,6 +5,7 @@ import type { Body, Response, RouteName } from "./openapi";
 
 // Unlike a cookie, this storage is not shared with other ports of the host.
 const TOKEN = "chronik.session";
+const RETRY_MS = 3000;
 export const LOGGED_OUT = "chronik.logged-out";
 
 export class ApiError extends Error {
@@ -106,6 +107,7 @@ export function useQuery<R extends RouteName>(route: R, intervalMs: number, targ
     (async () => {
       while (!stop.signal.aborted) {
         const began = performance.now();
+        let pauseMs = intervalMs;
         try {
           setState({ key, data: await call(route, { ...target, signal: stop.signal }) });
         } catch (thrown) {
@@ -115,8 +117,9 @@ export function useQuery<R extends RouteName>(route: R, intervalMs: number, targ
           setState((old) => ({ key, error, data: old.key === key && !isFinal ? old.data : undefined }));
           // Each repetition of a denied request would be a line in the audit log.
           if (isFinal) return;
+          pauseMs = Math.min(intervalMs, RETRY_MS);
         }
-        await pause(Math.max(intervalMs, Math.min(10_000, 4 * (performance.now() - began))));
+        await pause(Math.max(pauseMs, Math.min(10_000, 4 * (performance.now() - began))));
       }
     })();
     return () => stop.abort();
