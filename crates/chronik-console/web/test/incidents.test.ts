@@ -124,6 +124,7 @@ test("a user without the right sees every action disabled, with the reason", asy
     ["topics", "Create permission on any topic"],
     ["topics/orders/partitions", "Alter permission on this topic"],
     ["topics/orders/consumers", "Write permission on this topic"],
+    ["topics/orders/configuration", "AlterConfigs permission on this topic"],
     ["groups/settlement", "Read permission on this group"],
     ["security/users", "Alter permission on the cluster"],
     ["security/acls", "Alter permission on the cluster"],
@@ -215,7 +216,8 @@ test("with a node down during the drain, the first screen names the cause of the
     assert.match(await worst.innerText(), /Start node 3/);
     await assertOnFirstScreen(worst);
     await tab.sees(/stalled/);
-    assert.ok((await page.evaluate(() => document.documentElement.scrollHeight)) < 3.5 * screen.height);
+    const height = await page.evaluate(() => document.documentElement.scrollHeight);
+    assert.ok(height < (screen === PHONE ? 4 : 2) * screen.height, `the page is ${height} px tall`);
     await worst.click();
     const reason = page.locator("td", { hasText: "node 3 is fenced" }).first();
     await assertOnFirstScreen(reason);

@@ -24,10 +24,6 @@ const records = (partition: Partition): number | null =>
     ? null
     : partition.high_watermark - partition.log_start_offset;
 
-function refusal(topic: Topic, operation: string): string | false {
-  return !topic.operations.includes(operation) && `This needs the ${operation} permission on the topic`;
-}
-
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const query = useQuery("GET /topics/{topic}", 3000, { topic: name });
   const [produced, setProduced] = useState(0);
@@ -56,7 +52,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
             >
               <p>All its records are deleted from every node. This cannot be undone.</p>
             </Action>
-            <Produce topic={topic} refusal={refusal(topic, "WRITE")} onProduced={afterProduce} />
+            <Produce topic={topic} onProduced={afterProduce} />
           </>
         )}
       </Header>
@@ -177,7 +173,8 @@ function Configuration({ topic }: { topic: Topic }): JSX.Element {
   const actions = (config: Config): JSX.Element => {
     const common = {
       kind: "link" as const,
-      refusal: config.read_only ? "It cannot be changed" : refusal(topic, "ALTER_CONFIGS"),
+      needs: "configure_topic" as const,
+      refusal: config.read_only && "It cannot be changed",
     };
     // These can make the node delete records.
     const confirm = /^(retention\.|cleanup\.policy)/.test(config.name) ? topic.name : undefined;

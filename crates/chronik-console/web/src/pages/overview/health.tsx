@@ -56,7 +56,11 @@ export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
       <FirstRows rows={rows(problems, "bad", "problem")} max={3} noun="problems" />
       {!quorum && rows(advice, "plain", "next step")}
       <FirstRows rows={causes(false)} max={2} noun="causes of under-replication" />
-      <FirstRows rows={remarks} max={3} noun="warnings and notes" />
+      <FirstRows
+        rows={remarks}
+        max={cluster.healthy ? 3 : Math.min(3, cluster.warnings.length)}
+        noun="warnings and notes"
+      />
     </div>
   );
 }

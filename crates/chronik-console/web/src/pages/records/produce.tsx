@@ -5,15 +5,7 @@ import { call } from "../../api";
 import { Action, Field, type Fields, Options } from "../../ui/dialog";
 import type { Topic } from "../topic";
 
-export function Produce({
-  topic,
-  refusal,
-  onProduced,
-}: {
-  topic: Topic;
-  refusal: string | false;
-  onProduced: () => void;
-}): JSX.Element {
+export function Produce({ topic, onProduced }: { topic: Topic; onProduced: () => void }): JSX.Element {
   const submit = async (fields: Fields): Promise<string> => {
     const [key, text, format] = [fields.text("key"), fields.text("value"), fields.text("format")];
     if (format === "json") JSON.parse(text);
@@ -30,7 +22,7 @@ export function Produce({
     return `Produced to partition ${partition} at offset ${offset}`;
   };
   return (
-    <Action label="Produce" title="Produce a record" kind="primary" refusal={refusal} submit={submit}>
+    <Action label="Produce" title="Produce a record" kind="primary" needs="produce" submit={submit}>
       <Field label="Key" hint="An empty key is sent as null.">
         <input name="key" />
       </Field>
