@@ -35,6 +35,8 @@ struct Scan {
     /// Each range begins no earlier than its first record at or after this time.
     time_ms: Option<i64>,
     limit: Option<usize>,
+    /// The offsets of each partition in the first round, so that a long scan does not begin small again.
+    window: Option<u32>,
     search: String,
     search_in: SearchIn,
     filter: String,

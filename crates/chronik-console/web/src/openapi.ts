@@ -287,6 +287,7 @@ const scanRequest = object(
     ),
     search_in: choice("all", "key", "value", "headers"),
     filter: about('Conditions on fields, such as status = "PAID" and total > 100.', string),
+    window: about("The previous response's, so that a long scan keeps its pace.", integer),
     now_ms: about("What the filter's relative times count from; pass on the first response's.", integer),
     columns: about("Fields with commas between them.", string),
     key_format: encoding,
@@ -313,6 +314,7 @@ const coverage = {
   read_records: integer,
   read_bytes: integer,
   now_ms: integer,
+  window: about("The offsets of each partition that the scan would have read next.", integer),
   missing_fields: about("The filter's fields that none of the records read had.", array(string)),
 };
 

@@ -202,6 +202,8 @@ async fn producer_options(
     let defaults = ProducerOptions::default();
     ProducerOptions {
         codec: if has_large { Codec::Lz4 } else { Codec::None },
+        // A refused batch also fails the batches in flight behind it.
+        in_flight: if has_large { 1 } else { defaults.in_flight },
         batch_bytes: defaults.batch_bytes.min(limit / 2).max(1),
         delivery_timeout: DELIVERY_TIMEOUT,
         ..defaults

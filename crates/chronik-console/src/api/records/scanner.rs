@@ -53,6 +53,8 @@ pub(super) struct Scanner<'a> {
     partition_count: usize,
     scanned_records: u64,
     scanned_bytes: usize,
+    /// The offsets of each partition that another round would read.
+    next_window: i64,
 }
 
 type Windows = BTreeMap<PartitionId, Window>;
@@ -114,6 +116,7 @@ impl<'a> Scanner<'a> {
             partition_count,
             scanned_records: 0,
             scanned_bytes: 0,
+            next_window: 1,
         })
     }
 
@@ -143,6 +146,7 @@ impl<'a> Scanner<'a> {
             "partition_count": self.partition_count,
             "read_records": self.scanned_records,
             "read_bytes": self.scanned_bytes,
+            "window": self.next_window.min(i64::from(u32::MAX)),
             "now_ms": self.now_ms,
             "missing_fields": self.filter.missing_fields(),
         })
@@ -160,8 +164,11 @@ impl<'a> Scanner<'a> {
         let (time_max, bytes_max) = self.budget();
         let deadline = self.call.clock.now() + time_max;
         let round_bytes = bytes_max / 4;
-        let mut offsets = (2 * self.limit / self.lanes.len().max(1)).clamp(1, 8) as i64;
-        let mut partition_bytes = 0;
+        let small = (2 * self.limit / self.lanes.len().max(1)).clamp(1, 8) as i64;
+        let (mut offsets, mut partition_bytes) = match self.request.window {
+            Some(window) => (i64::from(window).max(1), i64::from(FETCH_BYTES_MAX)),
+            None => (small, 0),
+        };
         loop {
             let windows = self.windows(offsets);
             let count = windows.len();
@@ -182,12 +189,6 @@ impl<'a> Scanner<'a> {
                         .await?;
                 }
             }
-            if self.scanned_bytes >= bytes_max
-                || self.memory() >= MATCHES_MEMORY_MAX
-                || self.call.clock.now() >= deadline
-            {
-                return Ok(());
-            }
             let offset_bytes = ((self.scanned_bytes - before) as i64 / span).max(1);
             let affordable = (round_bytes / count) as i64 / offset_bytes;
             let elapsed = self.call.clock.now().since(began).as_millis().max(1);
@@ -197,6 +198,13 @@ impl<'a> Scanner<'a> {
                 .min(in_time)
                 .max(1);
             partition_bytes = offsets * offset_bytes;
+            self.next_window = offsets;
+            if self.scanned_bytes >= bytes_max
+                || self.memory() >= MATCHES_MEMORY_MAX
+                || self.call.clock.now() >= deadline
+            {
+                return Ok(());
+            }
         }
     }
 

@@ -74,6 +74,11 @@ function advance(scan: Scan, page: Page): Scan {
   };
 }
 
+/** A window that was too large to be read whole is not tried again. */
+function nextWindow({ partitions, window }: Page): number | undefined {
+  return partitions.every((of) => !of.error) && partitions.some((of) => length(of.scanned) > 0) ? window : undefined;
+}
+
 /** Continues a scan until it has another page of records, or cannot go on. */
 async function browse(
   topic: string,
@@ -83,6 +88,7 @@ async function browse(
   show: (scan: Scan) => void,
 ): Promise<void> {
   const wanted = (Math.floor(scan.records.length / PAGE) + 1) * PAGE;
+  let window: number | undefined;
   for (;;) {
     const { records, coverage } = scan;
     const rest = coverage.length > 0 && {
@@ -90,7 +96,8 @@ async function browse(
       time_ms: undefined,
       now_ms: scan.nowMs,
     };
-    const page = await call(ROUTE, { topic, signal, body: { ...request, ...rest, limit: wanted - records.length } });
+    const page = await call(ROUTE, { topic, signal, body: { ...request, ...rest, window, limit: wanted - records.length } });
+    window = nextWindow(page);
     const canContinue = page.partitions.some((partition) => !partition.error && length(partition.remaining) > 0);
     const isRunning = canContinue && records.length + page.records.length < wanted;
     scan = { ...advance(scan, page), records: [...records, ...page.records], isRunning };
