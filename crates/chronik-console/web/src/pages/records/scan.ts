@@ -96,7 +96,11 @@ async function browse(
       time_ms: undefined,
       now_ms: scan.nowMs,
     };
-    const page = await call(ROUTE, { topic, signal, body: { ...request, ...rest, window, limit: wanted - records.length } });
+    const page = await call(ROUTE, {
+      topic,
+      signal,
+      body: { ...request, ...rest, window, limit: wanted - records.length },
+    });
     window = nextWindow(page);
     const canContinue = page.partitions.some((partition) => !partition.error && length(partition.remaining) > 0);
     const isRunning = canContinue && records.length + page.records.length < wanted;
