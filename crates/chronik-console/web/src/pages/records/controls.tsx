@@ -150,7 +150,7 @@ export function Controls({
               </label>
             ))}
           </div>
-          <FieldChoices scan={scan} />
+          <FieldChoices scan={scan} columns={query.get("columns") ?? ""} />
         </div>
       )}
     </div>
@@ -226,11 +226,13 @@ function fieldsOf(value: unknown, path: string[]): string[] {
 }
 
 /** The fields of the listed records. A click adds a column or removes it. */
-function FieldChoices({ scan }: { scan: Scan }): JSX.Element | null {
+function FieldChoices({ scan, columns }: { scan: Scan; columns: string }): JSX.Element | null {
   // The choices stay while the list loads again.
   const seen = useRef(new Set<string>()).current;
-  const chosen = useRef<string[]>([]);
-  if (scan.coverage.length > 0) chosen.current = scan.columns;
+  // From the link, because the list has the earlier columns until it has loaded again.
+  const chosen = (columns.match(/(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^,])+/g) ?? [])
+    .map((name) => name.trim())
+    .filter(Boolean);
   for (const { value, headers } of scan.records.slice(0, 20)) {
     try {
       for (const name of fieldsOf(JSON.parse(value?.text ?? ""), [])) seen.add(name);
@@ -240,14 +242,13 @@ function FieldChoices({ scan }: { scan: Scan }): JSX.Element | null {
     for (const { key } of headers) if (key.text) seen.add(`$headers.${quoted(key.text)}`);
   }
   const toggle = (name: string): void => {
-    const others = chosen.current.filter((other) => other !== name);
-    chosen.current = others.length < chosen.current.length ? others : [...others, name];
-    setParameters({ columns: chosen.current.join(", ") });
+    const others = chosen.filter((other) => other !== name);
+    setParameters({ columns: (others.length < chosen.length ? others : [...others, name]).join(", ") });
   };
   return seen.size === 0 ? null : (
     <div class="choices">
       {[...seen].slice(0, CHOICES_MAX).map((name) => (
-        <button key={name} type="button" aria-pressed={chosen.current.includes(name)} onClick={() => toggle(name)}>
+        <button key={name} type="button" aria-pressed={chosen.includes(name)} onClick={() => toggle(name)}>
           {name}
         </button>
       ))}
