@@ -7,7 +7,7 @@ import { counted } from "../../format";
 import { Message, Notice } from "../../ui/basics";
 import { DONE } from "../../ui/dialog";
 import { JobDialog, Progress, rangesOf, type Scope, ScopeChoice, type Source, type Step, useJob } from "./job";
-import { type KafkaRecord, rangeOf } from "./scan";
+import { type KafkaRecord, nextWindow, rangeOf } from "./scan";
 
 const ROUTE = "POST /topics/{topic}/export";
 const BYTES_MAX = 256 << 20;
@@ -45,15 +45,17 @@ export function Export(source: Source): JSX.Element {
   const download = async (): Promise<void> => {
     const parts: Blob[] = [];
     let [records, skipped, bytes] = [0, 0, 0];
+    let window: number | undefined;
     const step: Step = async (ranges) => {
       const page = await call(ROUTE, {
         topic,
-        body: { scan: { ...request, time_ms: undefined, ranges }, format, uncommitted },
+        body: { scan: { ...request, time_ms: undefined, ranges, window }, format, uncommitted },
       });
       if (page.partitions.some((of) => of.deleted > 0))
         throw new Error("some of the records have been deleted; refresh the list");
       // Without the byte order mark, Excel does not read the file as UTF-8.
       const part = new Blob([parts.length === 0 && page.header ? `\ufeff${page.header}` : "", page.text]);
+      window = nextWindow(page);
       parts.push(part);
       records += page.count;
       skipped += page.skipped;

@@ -168,7 +168,8 @@ function Detail({ topic, request, record: preview, onSend }: Props & { record: K
             </div>
           )}
           <p class="muted">
-            {dateTime(record.timestamp_ms)}. {preview.transaction && TRANSACTIONS[preview.transaction]}
+            {dateTime(record.timestamp_ms)}
+            {preview.transaction && `. ${TRANSACTIONS[preview.transaction]}`}
           </p>
           <div class="toolbar">
             <Copy label="Copy record" title="As a line for chronik produce --json" text={() => lineOf(topic, record)} />

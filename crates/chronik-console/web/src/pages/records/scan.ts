@@ -75,7 +75,7 @@ function advance(scan: Scan, page: Page): Scan {
 }
 
 /** A window that was too large to be read whole is not tried again. */
-function nextWindow({ partitions, window }: Page): number | undefined {
+export function nextWindow({ partitions, window }: Pick<Page, "partitions" | "window">): number | undefined {
   return partitions.every((of) => !of.error) && partitions.some((of) => length(of.scanned) > 0) ? window : undefined;
 }
 

@@ -23,7 +23,7 @@ import {
   useJob,
 } from "./job";
 import { type Retries, rewind } from "./retry";
-import { type KafkaRecord, rangeOf } from "./scan";
+import { type KafkaRecord, nextWindow, rangeOf } from "./scan";
 
 const ROUTE = "POST /topics/{topic}/copy";
 const FAILURES_SHOWN = 100;
@@ -75,6 +75,7 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
     rejected: [],
     unsent: [],
   });
+  const window = useRef<number | undefined>(undefined);
   const retries = useRef<Retries>([]);
   const job = useJob();
   const ranges = record ? rangeOf(record) : rangesOf(scan, scope);
@@ -108,11 +109,12 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
   }
 
   const step: Step = async (ranges) => {
-    const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges };
+    const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges, window: window.current };
     const page = await call(ROUTE, {
       topic,
       body: { scan, target: target.name, ...keeps, uncommitted: !!record, retry: retries.current },
     });
+    window.current = nextWindow(page);
     const rejected = page.failed.filter((one) => one.rejected);
     setTotals((last) => ({
       sent: last.sent + page.sent,
