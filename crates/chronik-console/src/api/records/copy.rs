@@ -13,7 +13,7 @@ use chronik_protocol::Codec;
 use chronik_types::{ErrorCode, Instant, PartitionId};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout_at};
 
 use super::scanner::Scanner;
 use super::{Scan, content};
@@ -22,7 +22,7 @@ use crate::error::ApiError;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The response must leave before the API's own timeout, or the caller cannot know what was sent.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Kafka's default of `max.message.bytes`, for a user who may not read the target's configuration.
 const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -165,10 +165,12 @@ async fn send<'a>(
                 .await,
         );
     }
+    // One instant for all: a timeout of zero would wait a timer tick for each late record.
+    let until = sleep(deadline.since(call.clock.now())).deadline();
     let mut failed = Vec::new();
     for (record, delivery) in records.iter().zip(deliveries) {
         let (cause, maybe_written) = match delivery {
-            Ok(delivery) => match timeout(deadline.since(call.clock.now()), delivery).await {
+            Ok(delivery) => match timeout_at(until, delivery).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => (Some(error.cause), error.maybe_written),
                 Err(_) => (None, true),
