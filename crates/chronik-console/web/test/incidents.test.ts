@@ -63,7 +63,9 @@ async function populate(): Promise<void> {
     pattern_type: "LITERAL" as const,
     resource: resource_type === "CLUSTER" ? "kafka-cluster" : "*",
   }));
-  await cluster.api("POST /acls", { items: describe });
+  const onTopics = describe.filter((acl) => acl.resource_type === "TOPIC");
+  const configs = onTopics.map((acl) => ({ ...acl, operation: "DESCRIBE_CONFIGS" }));
+  await cluster.api("POST /acls", { items: [...describe, ...configs] });
   await cluster.api("PUT /quotas", { entity: { user: "oncall" }, limits: { consumer_byte_rate: 1 << 20 } });
   const producer = await shop.producer("checkout");
   const value = "x".repeat(20_000);
@@ -188,6 +190,7 @@ test("maintenance and a rebalance start only after their dry runs", async () => 
 
 test("a drain shows its plan, and a second operation shows why it is not possible", async () => {
   await cluster.command("config", "set", "--cluster", "chronik.moves.bytes.per.second=1024");
+  await tab.go("overview");
   await nodeAction(2, "Drain");
   await tab.sees(/Dry run: \d{3} moves, [\d.]+ MiB to copy/);
   await tab.shoot("drain");
