@@ -349,10 +349,21 @@ impl Group {
         self.state_since = Some(now.wall);
     }
 
-    /// Keeps an event; the oldest goes.
+    /// The oldest event, except that the latest starts of rebalances outlast other events, of
+    /// which a large group has one per member.
+    fn first_to_evict(&self) -> usize {
+        const STARTS_KEPT: usize = 10;
+        let is_start = |event: &GroupEvent| event.what.starts_with("rebalance started");
+        if self.events.iter().filter(|it| is_start(it)).count() > STARTS_KEPT {
+            return 0;
+        }
+        self.events.iter().position(|it| !is_start(it)).unwrap_or(0)
+    }
+
+    /// Keeps an event, and evicts one if the list is full.
     pub(crate) fn event(&mut self, sh: &mut Shared, now: Now, what: String) {
         if self.events.len() == EVENTS_MAX
-            && let Some(oldest) = self.events.pop_front()
+            && let Some(oldest) = self.events.remove(self.first_to_evict())
         {
             sh.charge.change(oldest.weight(), 0);
         }

@@ -486,6 +486,17 @@ fn the_events_of_a_group_are_the_last_64() {
 }
 
 #[test]
+fn the_events_of_many_members_do_not_displace_the_latest_rebalances() {
+    let mut bench = Bench::new();
+    for _ in 0..8 {
+        let (ids, _) = bench.stable((0..20).map(|n| consumer(&format!("c{n}"))).collect());
+        bench.leave(&ids.iter().map(|id| (Some(id), None)).collect::<Vec<_>>());
+    }
+    assert_eq!(bench.group().events.len(), 64);
+    assert!(bench.transcript().matches("rebalance started").count() >= 10);
+}
+
+#[test]
 fn after_the_greatest_generation_comes_the_first() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
