@@ -112,11 +112,11 @@ fn after_a_start_groups_are_looked_at_one_after_the_other() {
     }
     bench.pass(WEEK - seconds(1));
     bench.restart();
-    bench.pass(CHECK / 2);
+    bench.pass(seconds(30));
     let left = bench.shard.facts().offsets;
     assert!(
         (50..150).contains(&left),
-        "{left} are left after half the interval"
+        "{left} are left after half of the first minute"
     );
     bench.pass(CHECK);
     assert_eq!(bench.shard.facts().offsets, 0);
