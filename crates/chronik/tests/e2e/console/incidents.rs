@@ -84,7 +84,8 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     let history = console.get("/traffic/history");
     assert_eq!(column(&history["nodes"], "node"), json!([1, 2]));
     let history = console.get("/group/history?name=none");
-    assert_eq!(history, json!({ "items": [], "unavailable": [] }));
+    let fenced = json!({ "node": 3, "reason": "the node is fenced" });
+    assert_eq!(history, json!({ "items": [], "unavailable": [fenced] }));
 }
 
 #[test]
