@@ -7,6 +7,7 @@
 mod chronik_version;
 mod collect;
 mod error_code;
+mod group_version;
 mod id;
 mod security;
 mod time;
@@ -16,6 +17,7 @@ mod transaction;
 pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
 pub use error_code::ErrorCode;
+pub use group_version::GroupVersion;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
