@@ -47,7 +47,13 @@ impl Broker {
         for (node, keys) in remote {
             if let Some(address) = self.peers.address(node) {
                 let (channel, key) = (Channel::Console, PeerApiKey::LogBounds);
-                let call = (self.peers).call(node, &address, channel, key, encode_request(&keys));
+                let call = (self.peers).call(
+                    node,
+                    &address,
+                    channel,
+                    key,
+                    FORMAT.encode_partitions(&keys),
+                );
                 calls.push((keys, call));
             }
         }
@@ -67,7 +73,9 @@ impl Broker {
 
     /// Responds to another node.
     pub(crate) fn serve_log_bounds(&self, body: &[u8]) -> Result<Bytes, String> {
-        let keys = decode_request(body).map_err(|error| error.to_string())?;
+        let keys = FORMAT
+            .decode_partitions(body)
+            .map_err(|error| error.to_string())?;
         let image = self.image();
         let bounds = keys.into_iter().map(|key| self.local_bounds(&image, key));
         Ok(encode_response(&bounds.collect::<Vec<_>>()))
@@ -86,21 +94,6 @@ impl Broker {
         let can_respond = level_max(image.broker(leader)?) >= ChronikVersion::Maintenance as i16;
         (can_respond && leader != self.config.node_id).then_some(leader)
     }
-}
-
-fn encode_request(keys: &[Key]) -> Bytes {
-    FORMAT.encode(|w| {
-        w.list(keys.iter(), |w, (topic, partition)| {
-            w.uuid(topic.get());
-            w.i32(partition.get());
-        });
-    })
-}
-
-fn decode_request(bytes: &[u8]) -> Result<Vec<Key>, DecodeError> {
-    FORMAT.decode(bytes, |r| {
-        r.list(|r| Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?))))
-    })
 }
 
 fn encode_response(all: &[Option<Bounds>]) -> Bytes {
@@ -131,8 +124,8 @@ mod tests {
         let request = b"\0\0\0\0\x01aaaaaaaaaaaaaaaa\0\0\0\x02";
         let topic = TopicId::new(Uuid::from_bytes([b'a'; 16]));
         let key = (topic, PartitionId::new(2));
-        assert_eq!(decode_request(request), Ok(vec![key]));
-        assert_eq!(encode_request(&[key]), request[..]);
+        assert_eq!(FORMAT.decode_partitions(request), Ok(vec![key]));
+        assert_eq!(FORMAT.encode_partitions(&[key]), request[..]);
 
         let response = b"\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x09";
         let bounds = vec![None, Some(Offset::new(3)..Offset::new(9))];

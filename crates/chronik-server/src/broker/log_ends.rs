@@ -50,9 +50,13 @@ impl Broker {
                 );
             } else if let Some(address) = self.peers.address(node) {
                 let (channel, key) = (Channel::Control, PeerApiKey::LogEnds);
-                let call = self
-                    .peers
-                    .call(node, &address, channel, key, encode_request(&logs));
+                let call = self.peers.call(
+                    node,
+                    &address,
+                    channel,
+                    key,
+                    FORMAT.encode_partitions(&logs),
+                );
                 calls.push((node, logs, call));
             }
         }
@@ -72,7 +76,9 @@ impl Broker {
 
     /// Responds to another node.
     pub(crate) fn serve_log_ends(&self, body: &[u8]) -> Result<Bytes, String> {
-        let logs = decode_request(body).map_err(|error| error.to_string())?;
+        let logs = FORMAT
+            .decode_partitions(body)
+            .map_err(|error| error.to_string())?;
         let ends: Vec<_> = logs.into_iter().map(|log| self.log_end(log)).collect();
         Ok(encode_response(&ends))
     }
@@ -87,21 +93,6 @@ impl Broker {
             offset,
         }
     }
-}
-
-fn encode_request(logs: &[(TopicId, PartitionId)]) -> Bytes {
-    FORMAT.encode(|w| {
-        w.list(logs.iter(), |w, (topic, partition)| {
-            w.uuid(topic.get());
-            w.i32(partition.get());
-        });
-    })
-}
-
-fn decode_request(bytes: &[u8]) -> Result<Vec<(TopicId, PartitionId)>, DecodeError> {
-    FORMAT.decode(bytes, |r| {
-        r.list(|r| Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?))))
-    })
 }
 
 fn encode_response(ends: &[LogEnd]) -> Bytes {
@@ -125,8 +116,8 @@ mod tests {
             TopicId::new(Uuid::from_bytes([b'a'; 16])),
             PartitionId::new(2),
         );
-        assert_eq!(decode_request(request), Ok(vec![log]));
-        assert_eq!(encode_request(&[log]), request[..]);
+        assert_eq!(FORMAT.decode_partitions(request), Ok(vec![log]));
+        assert_eq!(FORMAT.encode_partitions(&[log]), request[..]);
 
         let response = b"\0\0\0\0\x01\x01\x01\0\0\0\x03\0\0\0\0\0\0\0\x09";
         let end = LogEnd {

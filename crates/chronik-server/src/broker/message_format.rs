@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::{PartitionId, TopicId};
 
 /// The version of a family of messages, and its name in errors.
 pub(crate) struct MessageFormat {
@@ -35,5 +36,24 @@ impl MessageFormat {
         let message = read(&mut r)?;
         r.end()?;
         Ok(message)
+    }
+
+    /// Encodes a request that is a list of partitions.
+    pub(super) fn encode_partitions(&self, partitions: &[(TopicId, PartitionId)]) -> Bytes {
+        self.encode(|w| {
+            w.list(partitions.iter(), |w, (topic, partition)| {
+                w.uuid(topic.get());
+                w.i32(partition.get());
+            });
+        })
+    }
+
+    pub(super) fn decode_partitions(
+        &self,
+        bytes: &[u8],
+    ) -> Result<Vec<(TopicId, PartitionId)>, DecodeError> {
+        self.decode(bytes, |r| {
+            r.list(|r| Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?))))
+        })
     }
 }
