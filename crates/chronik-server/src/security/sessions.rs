@@ -42,7 +42,7 @@ pub(crate) struct Session {
     pub(crate) applied: Option<LogIndex>,
 }
 
-/// Who has logged in, and with what.
+/// The authenticated principal of a session, and the kinds of credential that it presented.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Grant {
     pub(crate) principal: Principal,
