@@ -152,7 +152,11 @@ async function measurePages(): Promise<void> {
       await page.goto("about:blank");
       const began = performance.now();
       await tab.go(fragment);
-      await page.locator(usable).first().waitFor();
+      // `waitFor` looks less and less often, up to half a second apart.
+      while (!(await page.locator(usable).first().isVisible())) {
+        if (performance.now() - began > 60 * PAGE_MS_MAX) throw new Error(`${fragment} does not show ${usable}`);
+        await sleep(20);
+      }
       times.push(performance.now() - began);
     }
     report(`${fragment}, ms`, spread(times, 0), Math.max(...times) <= PAGE_MS_MAX);

@@ -11,11 +11,16 @@ type View = "JSON" | "Integer" | "UUID" | "Text" | "Hex";
 
 /** More than this is shown only on request, so that a large record does not freeze the page. */
 const SHOWN_BYTES = 32 << 10;
+const PREVIEW_CHARACTERS = 400;
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 function decode(bytes: NonNullable<Bytes>): Uint8Array {
   if (bytes.text !== undefined) return new TextEncoder().encode(bytes.text);
-  return Uint8Array.from(atob(bytes.base64 ?? ""), (character) => character.charCodeAt(0));
+  const binary = atob(bytes.base64 ?? "");
+  const decoded = new Uint8Array(binary.length);
+  // `Uint8Array.from` with a function is many times slower.
+  for (let at = 0; at < binary.length; at++) decoded[at] = binary.charCodeAt(at);
+  return decoded;
 }
 
 const hex = (bytes: Uint8Array): string => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
@@ -56,9 +61,9 @@ function find(text: string, search: string): [number, number] | undefined {
 
 const textOf = (bytes: Uint8Array): string => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
 
-/** The text of a list's cell. */
-export function previewText(bytes: NonNullable<Bytes>): string {
-  if (bytes.format === "hex") return hex(decode(bytes).subarray(0, 2048));
+/** The text of a list's cell. A search may match later than the cell shows at first. */
+export function previewText(bytes: NonNullable<Bytes>, search = ""): string {
+  if (bytes.format === "hex") return hex(decode(bytes).subarray(0, search ? 2048 : PREVIEW_CHARACTERS / 3));
   const text = bytes.decoded ?? bytes.text ?? textOf(decode(bytes));
   return /^\s*[{["]/.test(text) ? readable(text) : text;
 }
@@ -91,9 +96,10 @@ function prettyJson(text: string): ComponentChildren[] {
 /** One line, with the first match of a search marked. */
 export function Preview({ bytes, search = "" }: { bytes: Bytes; search?: string }): JSX.Element {
   if (!bytes || bytes.size === 0) return <i class="muted">{bytes ? "empty" : "null"}</i>;
-  const text = previewText(bytes);
+  const text = previewText(bytes, search);
   const match = find(text, search);
-  if (!match) return <span class={bytes.format === "hex" ? "muted" : undefined}>{text.slice(0, 400)}</span>;
+  if (!match)
+    return <span class={bytes.format === "hex" ? "muted" : undefined}>{text.slice(0, PREVIEW_CHARACTERS)}</span>;
   const [at, end] = match;
   const start = at > 60 ? at - 40 : 0;
   return (

@@ -1,7 +1,7 @@
 // The table of records. A row opens to show the whole record.
 
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { asError } from "../../api";
 import { count, dateTime, MISSING, sum } from "../../format";
 import { topicHref } from "../../route";
@@ -82,9 +82,10 @@ function Row(props: Props & { record: KafkaRecord }): JSX.Element {
     setOpen(!isOpen);
     onOpen();
   };
-  return (
-    <>
-      <tr class={transaction === "aborted" ? "record aborted" : "record"} onClick={toggle}>
+  // A tail renders the list every second, and most of its rows are the same.
+  const cells = useMemo(
+    () => (
+      <>
         <td>
           <button type="button" aria-expanded={isOpen} title={dateTime(record.timestamp_ms)}>
             <Icon name="chevron" /> {dateTime(record.timestamp_ms).replace(/\.\d+$/, "")}
@@ -117,6 +118,14 @@ function Row(props: Props & { record: KafkaRecord }): JSX.Element {
           )}
           <Preview bytes={record.value} search={request.search} />
         </td>
+      </>
+    ),
+    [record, isOpen, request.search],
+  );
+  return (
+    <>
+      <tr class={transaction === "aborted" ? "record aborted" : "record"} onClick={toggle}>
+        {cells}
       </tr>
       {isOpen && (
         <tr class="detail">
