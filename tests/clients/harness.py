@@ -60,14 +60,16 @@ def test(name, needs, programs=(), seconds_max=60, each=None, files=False, insta
     """Registers a test; with `each`, one per value, which it gets as its second argument. With `files` it reads the
     broker's data directory; `installed` is a path that setup makes for it; `alone` says whether it expects a sole
     broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`. One that is
-    `secured` runs against a broker with TLS, SASL and ACLs, and no other does. The gate leaves out one that is `long`."""
+    `secured` runs against a broker with TLS, SASL and ACLs, and no other does. The gate leaves out one that is `long`,
+    which may also list some values of `each`."""
 
     def register(function):
         for value in each or [None]:
             full = name if value is None else f"{name}.{value}"
             run = function if value is None else (lambda context, value=value: function(context, value))
             assert full not in TESTS, f"two tests are called {full}"
-            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured, long)
+            TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured,
+                               long if isinstance(long, bool) else value in long)
         return function
 
     return register

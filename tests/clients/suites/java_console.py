@@ -8,6 +8,8 @@ from suites import confluent
 PROGRAM = ["java"]
 # The Java producer is idempotent unless told otherwise.
 JAVA_RECORDS = [*RECORDS, "InitProducerId"]
+# Each test starts a JVM, so the gate runs only the codec that Java frames in a way of its own.
+REPEATED_CODECS = [codec for codec in CODECS if codec != "snappy"]
 
 
 def console_lines(count=100):
@@ -51,14 +53,14 @@ def as_printed(offset, record):
     return f"Offset:{offset}\t{headers}\t{record.key.decode()}\t{value}"
 
 
-@test("java.console_producer", JAVA_RECORDS, PROGRAM, each=CODECS)
+@test("java.console_producer", JAVA_RECORDS, PROGRAM, each=CODECS, long=REPEATED_CODECS)
 def console_producer(context, codec):
     topic, written = confluent.create_topic(context, f"console-{codec}"), console_lines()
     console_produce(context, topic, written, codec)
     same(written, confluent.consume(context, topic)[1], timestamps=False)
 
 
-@test("java.console_consumer", RECORDS, PROGRAM, each=CODECS)
+@test("java.console_consumer", RECORDS, PROGRAM, each=CODECS, long=REPEATED_CODECS)
 def console_consumer(context, codec):
     topic, written = confluent.create_topic(context, f"to-console-{codec}"), console_lines()
     confluent.produce(context, topic, written, **{"compression.type": codec})
@@ -93,7 +95,7 @@ def verifiable_producer(context):
     assert offsets == list(range(500))
 
 
-@test("java.producer_performance", JAVA_RECORDS, PROGRAM, each=["none", "zstd"])
+@test("java.producer_performance", JAVA_RECORDS, PROGRAM, each=["none", "zstd"], long=["none"])
 def producer_performance(context, codec):
     topic, count, size = confluent.create_topic(context, f"performance-{codec}"), 20_000, 200
     out = context.java("ProducerPerformance", "--bootstrap-server", context.bootstrap, "--topic", topic,

@@ -70,7 +70,8 @@ def read_everything_once(context, topic, members):
     eventually("all records were read", lambda: sum(member.count() for member in members) == 100, 30)
 
 
-@test("java.verifiable_consumers", GROUPS, PROGRAM, seconds_max=120, each=["RangeAssignor", "CooperativeStickyAssignor"])
+@test("java.verifiable_consumers", GROUPS, PROGRAM, seconds_max=120, each=["RangeAssignor", "CooperativeStickyAssignor"],
+      long=["RangeAssignor"])
 def verifiable_consumers(context, assignor):
     """Two of Kafka's verifiable consumers share a topic; together they read everything once."""
     topic, group = confluent.create_topic(context, "verifiable", partitions=4), context.topic("group")

@@ -253,14 +253,15 @@ def names(folder, disturbing=False):
     return [os.path.basename(path)[:-4] for path in paths if ("--alter --broker-defaults" in read(path)) == disturbing]
 
 
-@test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER), alone=True)
+@test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER), alone=True,
+      long=["day", "load", "streams-reset"])
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER, disturbing=True), alone=True,
       undisturbed=True)
 def transcript(context, name):
     play(context, os.path.join(FOLDER, f"{name}.txt"))
 
 
-@test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE), alone=False)
+@test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE), alone=False, long=["records"])
 @test("java.s12_three", NEEDS, ["java", "javac"], seconds_max=240, each=names(THREE, disturbing=True), alone=False,
       undisturbed=True)
 def three(context, name):
