@@ -243,7 +243,7 @@ impl Report {
                 self.unsent_records
             ));
         }
-        if cfg!(debug_assertions) {
+        if chronik_types::IS_DEBUG_BUILD {
             self.warnings
                 .push("this is a debug build, which is much slower than a release".to_owned());
         }

@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, LogIndex, NodeId, ProducerId,
-    TopicName, Uuid,
+    TopicName, Uuid, debug_check,
 };
 use chronik_variants::BrokenVariant;
 
@@ -235,7 +235,7 @@ impl Controller {
             }
         };
         let level = image.feature(ChronikVersion::NAME);
-        debug_assert!(
+        debug_check!(
             level.is_none_or(|level| records.iter().all(|record| record.level() as i16 <= level)),
             "a record needs a level that is not finalised: {records:?}"
         );

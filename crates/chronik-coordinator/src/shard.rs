@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{
     CollectBTree, ErrorCode, Instant, PartitionId, ProducerId, Timestamp, TopicId,
-    TransactionResult,
+    TransactionResult, debug_check,
 };
 use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
@@ -307,7 +307,7 @@ impl CoordinatorShard for GroupShard {
                     BatchKind::Transactional(id, _) => self.replay_transactional(id, key, value),
                     BatchKind::Plain | BatchKind::Marker(_) => self.replay(key, value),
                 };
-                debug_assert!(
+                debug_check!(
                     replayed.is_ok(),
                     "a record that this shard wrote must be readable: {replayed:?}"
                 );

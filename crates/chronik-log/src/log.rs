@@ -47,7 +47,7 @@ use chronik_io::fs::File;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
     Durability, Instant, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName,
-    TopicPartition,
+    TopicPartition, debug_check,
 };
 
 pub use append::{AppendAsLeader, Appended};
@@ -633,19 +633,19 @@ impl State {
     }
 
     fn check_invariants(&self) {
-        debug_assert!(
+        debug_check!(
             self.durable_end <= self.log_end,
             "the durable offset is beyond the log end offset"
         );
-        debug_assert!(
+        debug_check!(
             self.log_start <= self.log_end,
             "the log start offset is beyond the log end offset"
         );
-        debug_assert!(
+        debug_check!(
             self.covered <= self.assigned,
             "a checkpoint covers an operation that was never made"
         );
-        debug_assert!(
+        debug_check!(
             self.segments
                 .back()
                 .is_none_or(|active| active.base <= self.log_end),

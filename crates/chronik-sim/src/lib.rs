@@ -11,8 +11,10 @@
 mod guards {
     #[cfg(not(tokio_unstable))]
     compile_error!("a seed repeats only with RUSTFLAGS=\"--cfg tokio_unstable\"");
-    #[cfg(not(debug_assertions))]
-    compile_error!("a simulation without debug assertions checks too little");
+    const _: () = assert!(
+        chronik_types::IS_DEBUG_BUILD,
+        "a simulation in a release profile checks too little"
+    );
 }
 
 mod clients;

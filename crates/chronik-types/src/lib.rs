@@ -6,6 +6,7 @@
 
 mod chronik_version;
 mod collect;
+mod debug;
 mod error_code;
 mod id;
 mod security;
@@ -15,6 +16,7 @@ mod transaction;
 
 pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
+pub use debug::IS_DEBUG_BUILD;
 pub use error_code::ErrorCode;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,

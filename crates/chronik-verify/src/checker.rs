@@ -139,7 +139,10 @@ impl<'a> Facts<'a> {
                         transaction: *transaction,
                     };
                     let earlier = self.sends.insert(*value, send);
-                    debug_assert!(earlier.is_none(), "{value} is sent twice by the workload");
+                    chronik_types::debug_check!(
+                        earlier.is_none(),
+                        "{value} is sent twice by the workload"
+                    );
                     if let (Outcome::Ok, Some(offset)) = (entry.outcome, *offset) {
                         self.sightings.push(Sighting {
                             entry: index,

@@ -3,7 +3,7 @@
 use chronik_protocol::generated::{
     GroupMetadataKey, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, debug_check};
 
 use super::GroupShard;
 use crate::decision::{AppendFailed, Step};
@@ -93,7 +93,7 @@ impl GroupShard {
         let interval = self.shared.settings.offsets_retention_check_interval;
         if let Some(group) = self.groups.get_mut(&join.group) {
             let replacement = group.join(&mut self.shared, now, join, ticket);
-            debug_assert!(replacement.is_none(), "a new group has no static members");
+            debug_check!(replacement.is_none(), "a new group has no static members");
             group.look_at_retention(&mut self.shared, now, interval);
         }
     }

@@ -26,7 +26,7 @@ impl State {
         self.closed.bytes += added.map(|segment| segment.size).sum::<u64>();
         self.closed.counted = count;
         let bytes = self.closed.bytes + self.segments.back().map_or(0, |active| active.size);
-        debug_assert_eq!(bytes, self.segments.iter().map(|s| s.size).sum::<u64>());
+        chronik_types::debug_check!(bytes == self.segments.iter().map(|s| s.size).sum::<u64>());
         bytes
     }
 
@@ -35,7 +35,7 @@ impl State {
         let count = self.validate_closed();
         let unchecked = self.segments.range(self.closed.synced..count);
         self.closed.synced += unchecked.take_while(|s| is_settled(s)).count();
-        debug_assert!(self.segments.range(..self.closed.synced).all(is_settled));
+        chronik_types::debug_check!(self.segments.range(..self.closed.synced).all(is_settled));
         self.closed.synced
     }
 

@@ -286,8 +286,9 @@ impl<S: ServedShard> Serving<S> {
         }
         self.answer(now, answers);
         // It reads every group of the shard, which is too slow for a release build.
-        #[cfg(debug_assertions)]
-        self.shard.check_invariants();
+        if chronik_types::IS_DEBUG_BUILD {
+            self.shard.check_invariants();
+        }
     }
 
     /// `Ok(None)`: there was nothing to append, or it is committed already.
