@@ -11,8 +11,8 @@ mod upgrade;
 pub(crate) use compare::{Compare, run_compare};
 
 use crate::process::{
-    PACKAGES, build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end,
-    succeeds, tail, target,
+    build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end, succeeds, tail,
+    target,
 };
 use crate::{kafka, rdkafka};
 use clap::builder::PossibleValuesParser;
@@ -161,7 +161,7 @@ fn quick(args: &Args) -> Result<Command, String> {
 /// Builds what the arguments do not provide, with an unoptimised `accept`. Returns the node's binary.
 fn build_for_foreign_load(args: &Args) -> Result<PathBuf, String> {
     if !args.no_build {
-        run_shown_to_end(cargo(["build", "--locked", "--bin=accept"]).args(PACKAGES))?;
+        run_shown_to_end(&mut build_tested())?;
     }
     release_or(args.binary.as_deref())
 }

@@ -134,8 +134,8 @@ fn main() -> ExitCode {
 
 /// Passes arguments and exit code through: 0 clean, 1 a violation, 2 usage.
 fn sim(args: &[String]) -> ExitCode {
-    let mut command = cargo(["run", "--quiet", "--profile=sim", "-p", "chronik-sim", "--"]);
-    match command.args(args).status() {
+    let mut command = process::on_simulator(cargo(["run", "--quiet"]));
+    match command.arg("--").args(args).status() {
         Ok(status) => {
             let code = status.code().and_then(|code| u8::try_from(code).ok());
             code.map_or(ExitCode::FAILURE, ExitCode::from)

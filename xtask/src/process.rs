@@ -247,17 +247,31 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
 /// One selection for all commands: another would unify other features, and compile everything again.
 pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
 
+/// Has clippy compile our crates in place of rustc. A pass of its own would type-check all of them again.
+/// Not for a measured binary: clippy turns the optimisation of MIR off.
+pub(crate) fn with_clippy(mut cargo: Command) -> Command {
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    cargo
+}
+
+/// A cargo command on [`PACKAGES`] that uses what [`build_tested`] has compiled.
+pub(crate) fn on_tested<const N: usize>(args: [&str; N]) -> Command {
+    let mut command = with_clippy(cargo(args));
+    command.arg("--locked").args(PACKAGES);
+    command
+}
+
 /// Builds the tests of [`PACKAGES`], and the debug binaries `chronik`, `accept` and `chaos`.
 pub(crate) fn build_tested() -> Command {
-    let mut build = cargo([
-        "build",
-        "--locked",
-        "--tests",
-        "--bin=accept",
-        "--bin=chaos",
-    ]);
-    build.args(PACKAGES);
-    build
+    on_tested(["build", "--all-targets"])
+}
+
+/// Makes a cargo command one on the simulator. Clippy leaves out the crates that [`build_tested`] checks.
+pub(crate) fn on_simulator(cargo: Command) -> Command {
+    let mut command = with_clippy(cargo);
+    command.env("CLIPPY_ARGS", "--no-deps");
+    command.args(["--locked", "--profile=sim", "--package=chronik-sim"]);
+    command
 }
 
 #[cfg(test)]

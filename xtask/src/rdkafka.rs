@@ -4,7 +4,7 @@
 //! so each of its checks is asked for here by name. Everything goes below `target/clients/rdkafka`.
 //! Checks use a build without optimisation. Measurements need one with it: a load must not be the limit.
 
-use crate::process::{cargo, command, installed, run_logged, target};
+use crate::process::{cargo, command, installed, run_logged, target, with_clippy};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(crate) fn cargo_without_c(subcommand: &str) -> Result<Command, String> {
     let host = command("rustc").args(["--print", "host-tuple"]).output();
     let host = host.map_err(|error| format!("cannot start rustc: {error}"))?;
     let host = String::from_utf8_lossy(&host.stdout).trim().to_owned();
-    let mut cargo = cargo([subcommand, "--locked", "--manifest-path", MANIFEST]);
+    let mut cargo = with_clippy(cargo([subcommand, "--locked", "--manifest-path", MANIFEST]));
     cargo.arg("--target-dir").arg(folder().join("without-c"));
     // Cargo does not run the build script of a native library that its configuration describes.
     for library in ["rdkafka", "z", "zstd"] {

@@ -9,6 +9,7 @@
 
 mod changed;
 mod stages;
+mod warnings;
 
 use crate::process::{create_dir, tail, target};
 use stages::{QUICK, Run, STAGES, Stage};

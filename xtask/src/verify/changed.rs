@@ -5,7 +5,7 @@
 //! Absent: doc tests, and the simulator's tests, for which a few seeds stand in.
 
 use super::stages::{Run, all, append, repeatable};
-use crate::process::{PACKAGES, cargo, command, root};
+use crate::process::{command, on_tested, root};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ pub(super) fn test(run: &Run) -> Result<(), String> {
     }
     let has_program = PROGRAMS.iter().any(|name| packages.contains(name));
     let build = || {
-        let mut build = cargo(["test", "--locked", "--no-run"]);
-        build.args(PACKAGES).args(match has_program {
+        let mut build = on_tested(["test", "--no-run"]);
+        build.args(match has_program {
             true => ["--tests"].as_slice(),
             false => ["--lib", "--test", "it"].as_slice(),
         });
@@ -78,7 +78,7 @@ fn test_program(message: &str) -> Option<(PathBuf, PathBuf)> {
     (message["profile"]["test"] == true).then(|| (folder.to_owned(), program.into()))
 }
 
-fn output(command: &mut Command) -> Result<String, String> {
+pub(super) fn output(command: &mut Command) -> Result<String, String> {
     let output = command.output();
     let output = output.map_err(|error| format!("cannot start {command:?}: {error}"))?;
     match output.status.success() {

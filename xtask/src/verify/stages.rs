@@ -1,8 +1,10 @@
 //! The stages of `cargo xtask verify`: what each runs, and which stages it waits for.
 
+use super::warnings;
 use crate::clients::{self, Broker};
 use crate::process::{
-    PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, run_logged,
+    PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, on_simulator,
+    on_tested, run_logged,
 };
 use crate::{accept, chaos, codegen, console, dist, lint, rdkafka, setup, tidy};
 use std::io::Write;
@@ -51,8 +53,8 @@ const CLIPPY: Stage = Stage {
 };
 
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
-/// two seconds, which a sync behind a linker's writes can exceed. The simulation and clippy write
-/// little, and take at low priority the CPU time that those tests leave. Then the client suites run,
+/// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
+/// little, and takes at low priority the CPU time that those tests leave. Then the client suites run,
 /// and the chaos run starts beside the longer of them. Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
@@ -256,7 +258,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
 ];
 
-/// The stages of `--quick`. The simulator and clippy share a build folder, so they run in turn.
+/// The stages of `--quick`. Clippy's stage builds all targets, so it waits for the tests' own build.
 pub(super) const QUICK: &[Stage] = &[
     FMT,
     TIDY,
@@ -269,16 +271,16 @@ pub(super) const QUICK: &[Stage] = &[
         run: super::changed::test,
     },
     Stage {
-        after: &[],
-        ..CLIPPY
-    },
-    Stage {
         name: "seeds",
         about: "two seeds of every simulation scenario",
-        after: &["clippy"],
+        after: &[],
         is_long: false,
         minutes_max: 25,
         run: |run| simulator(run, &["--seeds", "1..2"]),
+    },
+    Stage {
+        after: &["test"],
+        ..CLIPPY
     },
 ];
 
@@ -320,11 +322,11 @@ fn fmt(run: &Run) -> Result<(), String> {
     all([run.cargo(ours), run.cargo(rdkafka)])
 }
 
-/// A cargo command on the program around librdkafka.
-fn on_rdkafka(run: &Run, subcommand: &str, args: &[&str]) -> Result<(), String> {
-    let mut command = rdkafka::cargo_without_c(subcommand)?;
-    command.args(args);
-    run.cargo(command)
+/// A cargo command on the tests of the program around librdkafka.
+fn rdkafka_tests(mode: &str) -> Result<Command, String> {
+    let mut command = rdkafka::cargo_without_c("test")?;
+    command.arg(mode);
+    Ok(command)
 }
 
 /// A command that compiles beside the tests. Cargo locks the folder that it builds in, so these
@@ -335,30 +337,31 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     command
 }
 
+fn sim_tests(mode: &str) -> Command {
+    on_simulator(cargo_in_background(["test", mode]))
+}
+
 fn sim(run: &Run, mode: &str) -> Result<(), String> {
-    let mut test = beside_tests("test", &[mode, "-p", "chronik-sim"]);
+    let mut test = sim_tests(mode);
     test.envs(run.is_full.then_some(("SIM_ALL_SEEDS", "1")));
     run.cargo(test)
 }
 
 fn simulator(run: &Run, args: &[&str]) -> Result<(), String> {
-    let mut simulator = beside_tests("run", &["-p", "chronik-sim", "--"]);
-    simulator.args(args);
+    let mut simulator = on_simulator(cargo_in_background(["run"]));
+    simulator.arg("--").args(args);
     run.cargo(simulator)
 }
 
+/// The builds have run clippy, except on the code that the simulator's feature adds to other crates.
 fn clippy(run: &Run) -> Result<(), String> {
-    let strict = ["--all-targets", "--", "-D", "warnings"];
-    let clippy = |packages: &[&str]| {
-        let mut clippy = beside_tests("clippy", packages);
-        clippy.args(strict);
-        run.cargo(clippy)
-    };
-    // The first pass has the simulator's features. Only the crates of the second have other code without them.
+    let mut featured = beside_tests("clippy", &["-p", "chronik-io", "-p", "chronik-variants"]);
+    featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
     all([
-        clippy(&["--workspace"]),
-        clippy(&["-p", "chronik-io", "-p", "chronik-variants"]),
-        on_rdkafka(run, "clippy", &strict),
+        warnings::check(run, build_tested()),
+        warnings::check(run, sim_tests("--no-run")),
+        rdkafka_tests("--no-run").and_then(|build| warnings::check(run, build)),
+        run.cargo(featured),
     ])
 }
 
@@ -411,11 +414,15 @@ pub(super) fn repeatable(mut command: Command) -> Command {
 }
 
 fn test(run: &Run) -> Result<(), String> {
-    let mut test = cargo(["test", "--locked", "--no-fail-fast"]);
-    test.args(PACKAGES);
+    let mut test = on_tested(["test", "--no-fail-fast"]);
+    if std::env::var_os("RUST_TEST_THREADS").is_none() {
+        // The process tests wait for most of their time.
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        test.env("RUST_TEST_THREADS", (cores + 1).to_string());
+    }
     all([
         run.cargo(repeatable(test)),
-        on_rdkafka(run, "test", &["--no-fail-fast"]),
+        rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
     ])
 }
 
