@@ -19,6 +19,7 @@ mod journal;
 mod log;
 mod manager;
 mod producers;
+mod read_ahead;
 mod shared;
 mod stats;
 mod transactions;

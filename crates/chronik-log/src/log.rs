@@ -380,6 +380,13 @@ impl PartitionLog {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
 
+    /// Whether the node's next checkpoint is due and has not begun. The journal then fills up, and all
+    /// appends stop when it is full, so appends that can wait should.
+    #[must_use]
+    pub fn is_checkpoint_overdue(&self) -> bool {
+        self.shared.housekeeper.since_checkpoint() >= self.shared.options.checkpoint_bytes
+    }
+
     /// Whether appends of any log of this node wait for their sync.
     #[must_use]
     pub fn is_journal_busy(&self) -> bool {

@@ -35,6 +35,7 @@ const LOG: &[Module] = &[
     ("codec_pool", 1, &[]),
     ("config", 1, &[]),
     ("error", 1, &[]),
+    ("read_ahead", 1, &[]),
     ("stats", 1, &[]),
     ("epochs", 2, &[]),
     ("index", 2, &[]),

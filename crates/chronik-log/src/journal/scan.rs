@@ -17,6 +17,7 @@ use super::file::{FRAMES_AT, FileHeader, JournalFile};
 use super::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, frame_bytes};
 use super::record::{LogId, RECORD_HEADER_BYTES, Record, RecordHeader, State};
 use crate::error::{FileError, OpenError};
+use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
 /// Bytes in a journal file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,12 +63,6 @@ pub struct JournalHole {
     pub frame: u64,
 }
 
-/// How far the kernel is asked to read ahead of the scan. Without that, a journal that has left the page
-/// cache costs one wait for the disk per block: 32,768 for the unused part of a file alone.
-const READ_AHEAD_BYTES: u64 = 4 << 20;
-/// Linux shortens a longer request to the device's read-ahead size, whose default this is.
-const READ_AHEAD_STEP: u64 = 128 << 10;
-
 /// A file's index and a byte position in it.
 type Spot = (usize, u64);
 
@@ -85,8 +80,8 @@ pub(crate) struct Scanned {
     pub(crate) next_frame: u64,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
-    /// Up to where reading ahead was requested.
-    read_ahead: Spot,
+    /// Of the live file with this index.
+    read_ahead: (usize, ReadAhead),
 }
 
 impl Scanned {
@@ -203,12 +198,9 @@ impl Scanned {
         let journal = &self.live[file].1;
         let end = journal.bytes.min(position + READ_AHEAD_BYTES);
         if self.read_ahead.0 != file {
-            self.read_ahead = (file, 0);
+            self.read_ahead = (file, ReadAhead::default());
         }
-        while self.read_ahead.1 < end {
-            journal.file.will_need(self.read_ahead.1, READ_AHEAD_STEP);
-            self.read_ahead.1 += READ_AHEAD_STEP;
-        }
+        self.read_ahead.1.request(&*journal.file, position..end);
     }
 
     /// A valid frame at a place, with a certain sequence or any.

@@ -10,6 +10,7 @@ use chronik_types::Offset;
 use crate::batch::{HEADER_BYTES, Header, headers};
 use crate::error::FileError;
 use crate::index::{OffsetEntry, TimeEntry};
+use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
 /// The batches of a segment as far as they went when it was made: what is appended later lies
 /// behind them, so that no lock is needed to read them. Whoever holds none has to see afterwards
@@ -68,7 +69,12 @@ impl SegmentScan {
     ) -> Result<u64, FileError> {
         const BLOCK: usize = 4096;
         const READ_MAX: usize = 256 << 10;
+        /// Reading through a batch of up to this size costs less than a wait for the next header.
+        const BATCH_READ_THROUGH_MAX: usize = 256 << 10;
+        /// A lookup ends earlier, and reads nothing ahead.
+        const LOOKUP_BYTES_MAX: u64 = 128 << 10;
         let (mut bytes, mut read_at) = (Bytes::new(), position);
+        let (mut read_ahead, mut small_since) = (ReadAhead::default(), position);
         let mut want = BLOCK;
         // Bytes read without a gap. Small batches would otherwise cost a wait for the disk per block.
         let mut contiguous = 0;
@@ -83,6 +89,9 @@ impl SegmentScan {
                         return Ok(position);
                     }
                     position += header.size as u64;
+                    if header.size > BATCH_READ_THROUGH_MAX {
+                        small_since = position;
+                    }
                     want = BLOCK;
                     continue;
                 }
@@ -93,6 +102,11 @@ impl SegmentScan {
                 // Not a header, or the block ends in it.
                 (None, None) if at == 0 && !rest.is_empty() => return Ok(position),
                 (None, None) => {}
+            }
+            let walked = position - small_since;
+            if walked > LOOKUP_BYTES_MAX {
+                let end = self.size.min(position + walked.min(READ_AHEAD_BYTES));
+                read_ahead.request(&*self.file, position..end);
             }
             let is_contiguous = at <= bytes.len() + BLOCK;
             contiguous = if is_contiguous { contiguous + at } else { 0 };

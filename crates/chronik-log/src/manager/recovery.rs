@@ -8,6 +8,7 @@
 //! A disk without space for that takes a second path, which needs none: the logs are synced as in a
 //! checkpoint, and only their states are written, to a journal file that is not in use.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -179,7 +180,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     let total = scanned.partitions.len() as u64;
     progress.logs_total.store(total, Ordering::Relaxed);
 
-    let found: Vec<_> = scanned
+    let mut found: Vec<_> = scanned
         .partitions
         .iter()
         .map(|(id, traced)| {
@@ -190,6 +191,8 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             )
         })
         .collect();
+    // A long log may take longer than all others together, so it does not wait for its turn.
+    found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
     progress.begin("preallocating a journal file");
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
     // Twice, because a power cut may have taken the same records from the segments.
@@ -255,6 +258,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         }
         recovered_logs.push(log);
     }
+    offline.sort_by_key(|(key, _)| key.topic_partition());
     progress.begin("checking for deleted and stray directories");
     let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
     let strays = strays(shared, &recovered_logs)?;

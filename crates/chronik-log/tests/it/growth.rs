@@ -320,6 +320,54 @@ async fn a_replay_of_small_batches_takes_far_fewer_reads_than_blocks() {
     assert!(reads < log.size_bytes() / 4096 / 4, "{reads}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_replay_reads_ahead_through_small_batches_and_skips_large_ones() {
+    for (value_bytes, count, is_read_ahead) in [(60_000, 100, true), (400_000, 15, false)] {
+        let world = SimWorld::new();
+        let (manager, _) = world.open().await;
+        let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+        let log = log.unwrap();
+        for _ in 0..count {
+            manager.wait_for_journal_space().await;
+            write(&log, 1, &vec![7; value_bytes]);
+        }
+        manager.flush().await;
+        log.truncate(Offset::new(count - 1)).await.unwrap();
+        let ahead = world.disk.counters("*.log").bytes_read_ahead;
+        match is_read_ahead {
+            true => assert!(ahead > log.size_bytes() * 9 / 10, "{ahead}"),
+            false => assert_eq!(ahead, 0),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_checkpoint_makes_the_next_one_overdue_before_the_journal_is_full() {
+    let world = SimWorld::new();
+    let options = LogManagerOptions {
+        checkpoint_bytes: 32 << 10,
+        ..options()
+    };
+    let (manager, _) = world.open_with(options).await;
+    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = log.unwrap();
+    let hung = world.disk.inject("*.log", Fault::HungSync);
+    let mut overdue = Vec::new();
+    for _ in 0..2 {
+        write(&log, 1, &[7; 40_000]);
+        manager.flush().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        overdue.push(log.is_checkpoint_overdue());
+    }
+    assert_eq!(overdue, [false, true]);
+    // Small appends still become durable.
+    write(&log, 1, &[7; 100]);
+    manager.flush().await;
+    world.disk.heal(hung);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!log.is_checkpoint_overdue());
+}
+
 #[tokio::test]
 async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next_start() {
     let world = RealWorld::new();

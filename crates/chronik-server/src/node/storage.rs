@@ -18,7 +18,7 @@ use crate::resources::disk_space::{ReserveUse, reserve_of};
 use crate::tasks::lifecycle::PreviousRun;
 
 /// They mostly wait for the disk, so their number does not depend on the processors.
-const RECOVERY_THREADS: usize = 8;
+const RECOVERY_THREADS: usize = 32;
 
 /// Locks the directory, or makes it.
 pub(super) async fn open(

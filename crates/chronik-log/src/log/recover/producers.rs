@@ -16,6 +16,7 @@ use crate::index::open_if_there;
 use crate::log::transactions::{IndexFile, MatchedIndexes, Replay};
 use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
+use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
 /// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
 /// so only an earlier deletion or a rebuild of its transaction indexes can change it.
@@ -277,8 +278,11 @@ impl PartitionLog {
             return Ok(None);
         };
         let failed = |e| FileError::new("read", &path, e);
-        let len = usize::try_from(file.len().map_err(failed)?).unwrap_or(0);
-        let bytes = read_up_to(&*file, 0, len).map_err(failed)?;
+        let len = file.len().map_err(failed)?;
+        if len > READ_AHEAD_BYTES {
+            ReadAhead::default().request(&*file, 0..len);
+        }
+        let bytes = read_up_to(&*file, 0, usize::try_from(len).unwrap_or(0)).map_err(failed)?;
         let modified = file.modified().map_or(i64::MAX, |time| time.as_millis());
         Ok(Some((bytes, modified.saturating_add(FILE_TIME_STEP_MS))))
     }

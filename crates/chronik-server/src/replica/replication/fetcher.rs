@@ -7,7 +7,8 @@
 //! ```
 //! What became durable is told at once, though a request is waiting over there: the leader answers
 //! that one and keeps the newer. After a broken connection every stream begins anew.
-//! Each request also says how many throttled bytes its response may carry (`throttle`).
+//! Each request also says how many throttled bytes its response may carry (`throttle`). That is none
+//! while a checkpoint is overdue: a backlog would fill the journal, and stop the in-sync partitions too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -21,7 +22,7 @@ use chronik_types::{BrokerEpoch, CollectBTree, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
 use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
-use super::wire::{Begin, FollowerOffsets, ReplicaFetchRequest, decode_parts};
+use super::wire::{Begin, FollowerOffsets, Grant, ReplicaFetchRequest, decode_parts};
 use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::replica::partition::{AfterFetch, NextFetch, Partition};
@@ -30,6 +31,8 @@ use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 const IN_FLIGHT: usize = 4;
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
+/// How soon a grant that was withheld for a checkpoint is considered again.
+const CHECKPOINT_POLL: Duration = Duration::from_millis(50);
 
 /// What is copied from one node.
 #[derive(Default)]
@@ -194,6 +197,10 @@ impl Fetcher {
                     // In this order, a withheld grant always has its timer.
                     conversation.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
+                    if conversation.is_checkpoint_overdue() {
+                        request.grant = request.grant.map(|_| Grant::NOTHING);
+                        conversation.grant_at = Some(now + CHECKPOINT_POLL);
+                    }
                     match self.send(&request) {
                         Ok(answer) => conversation.in_flight.push_back(answer),
                         Err(why) => return why,
@@ -241,6 +248,11 @@ impl Fetcher {
 }
 
 impl Conversation {
+    fn is_checkpoint_overdue(&self) -> bool {
+        let any = self.streams.values().next();
+        any.is_some_and(|stream| stream.partition.log.is_checkpoint_overdue())
+    }
+
     fn end_pauses(&mut self, now: Instant) {
         while self.pauses.first().is_some_and(|(at, _)| *at <= now) {
             self.changed

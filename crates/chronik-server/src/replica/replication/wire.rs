@@ -54,6 +54,13 @@ pub(crate) struct Grant {
     pub(crate) move_bytes: u32,
 }
 
+impl Grant {
+    pub(crate) const NOTHING: Self = Self {
+        follower_bytes: 0,
+        move_bytes: 0,
+    };
+}
+
 /// A stream of records that begins where the follower's log ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Begin {

@@ -1,0 +1,30 @@
+//! Read-ahead for a file that is read from front to back.
+//!
+//! Files are opened without the kernel's read-ahead, so that no consumer delays a sync. A file that has
+//! left the page cache would otherwise cost one wait for the disk per read.
+
+use std::ops::Range;
+
+use chronik_io::fs::File;
+
+/// How far a scan asks the kernel to read ahead.
+pub(crate) const READ_AHEAD_BYTES: u64 = 4 << 20;
+/// Linux shortens a longer request to the device's read-ahead size, whose default this is.
+const STEP: u64 = 128 << 10;
+
+/// Up to where one file was requested.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadAhead {
+    end: u64,
+}
+
+impl ReadAhead {
+    /// Requests the part of `range` that has not been requested yet.
+    pub(crate) fn request(&mut self, file: &dyn File, range: Range<u64>) {
+        self.end = self.end.max(range.start);
+        while self.end < range.end {
+            file.will_need(self.end, STEP);
+            self.end += STEP;
+        }
+    }
+}
