@@ -338,7 +338,8 @@ impl Check<'_> {
 
     fn reads_no_environment(&mut self) {
         let is_command_line = matches!(self.file.crate_name(), Some("chronik" | "chronik-cli"));
-        if is_command_line || self.file.is_test() {
+        let is_build_script = self.file.path == "crates/chronik-types/build.rs";
+        if is_command_line || is_build_script || self.file.is_test() {
             return;
         }
         let code = product_code(&self.file.text);
