@@ -333,7 +333,10 @@ pub(crate) fn is_there() -> bool {
 
 /// This program, for others that prepare Kafka's nodes with `kafka commands`.
 pub(crate) fn task_runner() -> Result<PathBuf, String> {
-    std::env::current_exe().map_err(|e| format!("this program has no path: {e}"))
+    // Not `current_exe`: a build of all targets replaces the running program's file.
+    let path = crate::process::built("debug", "xtask");
+    path.canonicalize()
+        .map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// Java on Kafka's class path.

@@ -97,7 +97,7 @@ pub(super) const STAGES: &[Stage] = &[
         after: &[],
         is_long: false,
         minutes_max: 25,
-        run: |run| run.cargo(build_tested()),
+        run: |run| all([run.cargo(build_tested()), run.cargo(rdkafka_build()?)]),
     },
     Stage {
         name: "simbuild",
@@ -329,6 +329,10 @@ fn rdkafka_tests(mode: &str) -> Result<Command, String> {
     Ok(command)
 }
 
+fn rdkafka_build() -> Result<Command, String> {
+    rdkafka_tests("--no-run")
+}
+
 /// A command that compiles beside the tests. Cargo locks the folder that it builds in, so these
 /// commands share the simulator's profile and leave the tests' folder alone.
 fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
@@ -358,9 +362,9 @@ fn clippy(run: &Run) -> Result<(), String> {
     let mut featured = beside_tests("clippy", &["-p", "chronik-io", "-p", "chronik-variants"]);
     featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
     all([
-        warnings::check(run, build_tested()),
-        warnings::check(run, sim_tests("--no-run")),
-        rdkafka_tests("--no-run").and_then(|build| warnings::check(run, build)),
+        warnings::check(run, || Ok(build_tested())),
+        warnings::check(run, || Ok(sim_tests("--no-run"))),
+        warnings::check(run, rdkafka_build),
         run.cargo(featured),
     ])
 }

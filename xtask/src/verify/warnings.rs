@@ -9,8 +9,10 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-pub(super) fn check(run: &Run, mut build: Command) -> Result<(), String> {
-    let messages = output(build.arg("--message-format=json"))?;
+pub(super) fn check(run: &Run, build: impl Fn() -> Result<Command, String>) -> Result<(), String> {
+    // With a deadline, and with its errors in the log.
+    run.cargo(build()?)?;
+    let messages = output(build()?.arg("--message-format=json"))?;
     // A library and its unit tests report the same warning.
     let warnings: BTreeSet<_> = messages.lines().filter_map(warning).collect();
     for text in &warnings {
