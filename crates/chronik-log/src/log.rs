@@ -380,11 +380,13 @@ impl PartitionLog {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
 
-    /// Whether the node's next checkpoint is due and has not begun. The journal then fills up, and all
-    /// appends stop when it is full, so appends that can wait should.
+    /// Whether the node's next checkpoint is overdue while the journal is in its last file. All appends
+    /// stop when that is full, so those that can wait should.
     #[must_use]
     pub fn is_checkpoint_overdue(&self) -> bool {
-        self.shared.housekeeper.since_checkpoint() >= self.shared.options.checkpoint_bytes
+        let (shared, options) = (&self.shared, &self.shared.options);
+        let due_at = options.checkpoint_bytes.max(options.journal_file_bytes / 2);
+        shared.housekeeper.since_checkpoint() >= due_at && !shared.journal.files.has_next()
     }
 
     /// Whether appends of any log of this node wait for their sync.

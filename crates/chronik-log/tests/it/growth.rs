@@ -351,18 +351,22 @@ async fn a_slow_checkpoint_makes_the_next_one_overdue_before_the_journal_is_full
     let (manager, _) = world.open_with(options).await;
     let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
     let log = log.unwrap();
-    let hung = world.disk.inject("*.log", Fault::HungSync);
-    let mut overdue = Vec::new();
-    for _ in 0..2 {
-        write(&log, 1, &[7; 40_000]);
-        manager.flush().await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        overdue.push(log.is_checkpoint_overdue());
+    let commit = async || {
+        write(&log, 1, &[7; 8000]);
+        let flushed = tokio::time::timeout(Duration::from_secs(10), manager.flush());
+        flushed.await.expect("the journal is full");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    for _ in 0..100 {
+        commit().await;
+        assert!(!log.is_checkpoint_overdue());
     }
-    assert_eq!(overdue, [false, true]);
-    // Small appends still become durable.
-    write(&log, 1, &[7; 100]);
-    manager.flush().await;
+    let hung = world.disk.inject("*.log", Fault::HungSync);
+    while !log.is_checkpoint_overdue() {
+        assert!(log.size_bytes() < 2 << 20);
+        commit().await;
+    }
+    commit().await;
     world.disk.heal(hung);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!log.is_checkpoint_overdue());

@@ -38,6 +38,9 @@ impl Sizing {
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
+        // Each reads 4 MiB ahead, and holds a producer snapshot or a batch.
+        let threads = usize::try_from(self.memory_budget / (8 * MIB)).unwrap_or(usize::MAX);
+        options.recovery_threads = options.recovery_threads.min(threads.max(8));
     }
 
     /// The entries since the last snapshot are both on the volume and in memory.
