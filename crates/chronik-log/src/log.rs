@@ -380,13 +380,11 @@ impl PartitionLog {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
 
-    /// Whether the node's next checkpoint is overdue while the journal is in its last file. All appends
-    /// stop when that is full, so those that can wait should.
+    /// Whether the node's journal is short of room until the housekeeper has ended a checkpoint or prepared
+    /// a file. All appends stop when it is full, so those that can wait should.
     #[must_use]
-    pub fn is_checkpoint_overdue(&self) -> bool {
-        let (shared, options) = (&self.shared, &self.shared.options);
-        let due_at = options.checkpoint_bytes.max(options.journal_file_bytes / 2);
-        shared.housekeeper.since_checkpoint() >= due_at && !shared.journal.files.has_next()
+    pub fn is_journal_short_of_room(&self) -> bool {
+        self.shared.housekeeper.is_busy() && self.shared.journal.files.is_short_of_room()
     }
 
     /// Whether appends of any log of this node wait for their sync.

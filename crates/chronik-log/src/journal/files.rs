@@ -38,6 +38,8 @@ struct Inner {
     /// Smallest first.
     free: Vec<JournalFile>,
     last_slot: u32,
+    /// What was left of the file being written, at the last write.
+    unwritten_bytes: u64,
     /// More than a start's own records were written, so full-size files are worth preparing.
     in_use: bool,
     /// The writer cannot continue without a new file or a checkpoint.
@@ -101,6 +103,7 @@ impl Files {
         const AT_REST_BYTES: u64 = 256 << 10;
         let is_used = at > AT_REST_BYTES || at * 2 > file_bytes;
         let mut inner = self.inner.lock();
+        inner.unwritten_bytes = file_bytes.saturating_sub(at);
         let begins = is_used && !inner.in_use;
         inner.in_use |= is_used;
         begins
@@ -117,6 +120,13 @@ impl Files {
     /// Whether there is a file to switch to besides the spare.
     pub(crate) fn has_next(&self) -> bool {
         self.inner.lock().next().is_some()
+    }
+
+    /// Whether the file being written and the next one have less than half a full-size file left.
+    pub(crate) fn is_short_of_room(&self) -> bool {
+        let inner = self.inner.lock();
+        let next_bytes = inner.next().map_or(0, |next| next.bytes);
+        inner.unwritten_bytes + next_bytes < inner.full_size(&self.options) / 2
     }
 
     /// Whether a checkpoint can free a file.

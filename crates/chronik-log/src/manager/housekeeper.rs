@@ -53,7 +53,10 @@ pub(super) async fn run(
             () = again => true,
             () = shared.housekeeper.woken() => false,
         };
-        if let Err(error) = work(&shared, &logs, again).await {
+        shared.housekeeper.set_busy(true);
+        let result = work(&shared, &logs, again).await;
+        shared.housekeeper.set_busy(false);
+        if let Err(error) = result {
             if error.is_full() {
                 // Nothing was promised yet: journal files and indexes are tried again later.
                 tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");

@@ -25,6 +25,7 @@ pub(crate) struct HousekeeperState<L> {
     checkpoint_bytes: u64,
     is_requested: AtomicBool,
     is_put_off: AtomicBool,
+    is_busy: AtomicBool,
 }
 
 impl<L> HousekeeperState<L> {
@@ -38,6 +39,7 @@ impl<L> HousekeeperState<L> {
             checkpoint_bytes,
             is_requested: AtomicBool::new(false),
             is_put_off: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
         }
     }
 
@@ -48,6 +50,14 @@ impl<L> HousekeeperState<L> {
     /// Returns once the housekeeper was woken since the last call.
     pub(crate) async fn woken(&self) {
         self.work.notified().await;
+    }
+
+    pub(crate) fn set_busy(&self, is_busy: bool) {
+        self.is_busy.store(is_busy, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
     }
 
     /// Notes that a log has work for a checkpoint.

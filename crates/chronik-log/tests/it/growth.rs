@@ -342,7 +342,7 @@ async fn a_replay_reads_ahead_through_small_batches_and_skips_large_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_checkpoint_makes_the_next_one_overdue_before_the_journal_is_full() {
+async fn a_slow_checkpoint_shows_as_a_shortage_of_room_before_the_journal_is_full() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         checkpoint_bytes: 32 << 10,
@@ -359,17 +359,17 @@ async fn a_slow_checkpoint_makes_the_next_one_overdue_before_the_journal_is_full
     };
     for _ in 0..100 {
         commit().await;
-        assert!(!log.is_checkpoint_overdue());
+        assert!(!log.is_journal_short_of_room());
     }
     let hung = world.disk.inject("*.log", Fault::HungSync);
-    while !log.is_checkpoint_overdue() {
+    while !log.is_journal_short_of_room() {
         assert!(log.size_bytes() < 2 << 20);
         commit().await;
     }
     commit().await;
     world.disk.heal(hung);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(!log.is_checkpoint_overdue());
+    assert!(!log.is_journal_short_of_room());
 }
 
 #[tokio::test]

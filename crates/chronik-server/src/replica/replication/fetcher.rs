@@ -8,7 +8,7 @@
 //! What became durable is told at once, though a request is waiting over there: the leader answers
 //! that one and keeps the newer. After a broken connection every stream begins anew.
 //! Each request also says how many throttled bytes its response may carry (`throttle`). That is none
-//! while a checkpoint is overdue: a backlog would fill the journal, and stop the in-sync partitions too.
+//! while the journal is short of room: a backlog would fill it, and stop the in-sync partitions too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -31,8 +31,8 @@ use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 const IN_FLIGHT: usize = 4;
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// How soon a grant that was withheld for a checkpoint is considered again.
-const CHECKPOINT_POLL: Duration = Duration::from_millis(50);
+/// How soon a grant that was withheld for the journal is considered again.
+const JOURNAL_POLL: Duration = Duration::from_millis(50);
 
 /// What is copied from one node.
 #[derive(Default)]
@@ -197,9 +197,9 @@ impl Fetcher {
                     // In this order, a withheld grant always has its timer.
                     conversation.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
-                    if conversation.is_checkpoint_overdue() {
+                    if conversation.is_journal_short_of_room() {
                         request.grant = request.grant.map(|_| Grant::NOTHING);
-                        conversation.grant_at = Some(now + CHECKPOINT_POLL);
+                        conversation.grant_at = Some(now + JOURNAL_POLL);
                     }
                     match self.send(&request) {
                         Ok(answer) => conversation.in_flight.push_back(answer),
@@ -248,9 +248,9 @@ impl Fetcher {
 }
 
 impl Conversation {
-    fn is_checkpoint_overdue(&self) -> bool {
+    fn is_journal_short_of_room(&self) -> bool {
         let any = self.streams.values().next();
-        any.is_some_and(|stream| stream.partition.log.is_checkpoint_overdue())
+        any.is_some_and(|stream| stream.partition.log.is_journal_short_of_room())
     }
 
     fn end_pauses(&mut self, now: Instant) {
