@@ -5,8 +5,8 @@ use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::{OffsetCommitResponse, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TransactionMarker};
 
+use crate::classic::Replacement;
 use crate::encoding::Record;
-use crate::group::Replacement;
 use crate::reply::{Answer, Reply, Ticket};
 use crate::request::JoinGroup;
 

@@ -20,12 +20,11 @@
 //! current members commit, sync and own partitions (I10).
 //! Absent on purpose: no runtime, no files, no clock, no entropy; `now` and random ids are handed in.
 
+mod classic;
 mod coordinator_shard;
 mod deadlines;
 mod decision;
 mod encoding;
-mod group;
-mod member;
 mod names;
 mod offsets;
 mod pending_offsets;
@@ -40,10 +39,10 @@ pub mod transaction;
 
 use chronik_types::{Instant, Timestamp};
 
+pub use classic::{GroupEvent, GroupState};
 pub use coordinator_shard::CoordinatorShard;
 pub use decision::{AppendFailed, BatchKind, Decision, FollowUp};
 pub use encoding::{Record, ReplayError};
-pub use group::{GroupEvent, GroupState};
 pub use offsets::Committed;
 pub use placement::partition_of;
 pub use reply::{After, Answer, Reply, Ticket};

@@ -18,11 +18,11 @@ use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
 
 use crate::Now;
+use crate::classic::{Group, GroupEvent, GroupState};
 use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::{Kind, Timer};
 use crate::decision::{AppendFailed, BatchKind, Decision, FollowUp, Step};
 use crate::encoding::{self, GroupRecord, Record, ReplayError};
-use crate::group::{Group, GroupEvent, GroupState};
 use crate::names::{Names, Seeded};
 use crate::offsets::Committed;
 use crate::pending_offsets::OffsetKey;

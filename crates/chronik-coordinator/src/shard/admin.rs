@@ -8,8 +8,8 @@ use chronik_protocol::generated::describe_groups_response::DescribedGroup;
 use chronik_types::{CollectBTree, ErrorCode, PartitionId, TopicId};
 
 use super::{Expunge, GroupShard};
+use crate::classic::{GROUP_TYPE, Group, GroupState, TOMBSTONES_MAX};
 use crate::decision::{AppendFailed, Step};
-use crate::group::{GROUP_TYPE, Group, GroupState, TOMBSTONES_MAX};
 use crate::pending_offsets::OffsetKey;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::ListGroups;

@@ -20,8 +20,8 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 use super::GroupShard;
+use crate::classic::group_weight;
 use crate::decision::{AppendFailed, Step};
-use crate::group::group_weight;
 use crate::offsets::{self, Committed, GroupOffsets};
 use crate::pending_offsets::pending_weight;
 use crate::reply::{After, Reply, Ticket};

@@ -6,9 +6,9 @@ use chronik_protocol::generated::{
 use chronik_types::{ErrorCode, debug_check};
 
 use super::GroupShard;
+use crate::classic::member::join_weight;
+use crate::classic::{Group, group_weight, left};
 use crate::decision::{AppendFailed, Step};
-use crate::group::{Group, group_weight, left};
-use crate::member::join_weight;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 use crate::{Now, encoding};

@@ -39,8 +39,9 @@ impl Group {
         assert!(self.statics.values().all(|m| self.members.contains_key(m)));
         assert!(self.unsynced.iter().all(|m| self.members.contains_key(m)));
         for (name, count) in &self.supported {
-            let of =
-                |m: &crate::member::Member| m.protocols.iter().filter(|p| p.name == *name).count();
+            let of = |m: &crate::classic::member::Member| {
+                m.protocols.iter().filter(|p| p.name == *name).count()
+            };
             let counted: usize = self.members.values().map(of).sum();
             assert_eq!(
                 counted, *count,

@@ -9,7 +9,7 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::group_metadata_value::MemberMetadata;
 
 use super::{Group, release};
-use crate::member::timeouts;
+use crate::classic::member::timeouts;
 use crate::request::Protocol;
 
 impl Group {

@@ -26,8 +26,8 @@ use chronik_protocol::generated::{
 use chronik_protocol::{Decoder, Limits, Message, Str};
 use chronik_types::{CollectBTree, ErrorCode, Instant, Timestamp};
 
+use crate::classic::member::{MEMBER_EXTRA, Member, Parked, truncated};
 use crate::deadlines::Kind;
-use crate::member::{MEMBER_EXTRA, Member, Parked, truncated};
 use crate::names::Seeded;
 use crate::offsets::GroupOffsets;
 use crate::reply::{After, Reply, Ticket};
@@ -39,6 +39,7 @@ mod expiry;
 mod invariants;
 mod join;
 mod leave;
+pub(crate) mod member;
 mod rebalance;
 mod renew;
 mod sync;

@@ -13,10 +13,10 @@ use chronik_protocol::generated::join_group_response::JoinGroupResponseMember;
 use chronik_types::ErrorCode;
 
 use super::{Group, GroupState, Pending, answer_join, answer_sync, join_error, sync_error, words};
-use crate::deadlines::Kind;
-use crate::member::{
+use crate::classic::member::{
     MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight, truncated,
 };
+use crate::deadlines::Kind;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::{JoinGroup, PROTOCOLS_MAX, Protocol};
 use crate::shared::Shared;
