@@ -8,8 +8,10 @@
 
 use bytes::Bytes;
 
-use crate::generated::ConsumerProtocolAssignment;
-use crate::{DecodeError, Decoder, Limits, Message};
+use crate::generated::consumer_protocol_assignment::TopicPartition;
+use crate::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use crate::generated::{ConsumerProtocolAssignment, consumer_group_describe_response};
+use crate::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message};
 
 /// Reads the assignment of a member whose group is of consumers. No bytes at all assign nothing: so
 /// it is until the leader has assigned, and for whom it left out.
@@ -27,10 +29,53 @@ pub fn decode_assignment(
     ConsumerProtocolAssignment::decode(&mut d, version)
 }
 
+/// The inverse of [`decode_assignment`].
+pub fn encode_assignment(topics: Vec<TopicPartition>, version: i16) -> Result<Bytes, EncodeError> {
+    let assignment = ConsumerProtocolAssignment {
+        assigned_partitions: topics,
+        user_data: None,
+    };
+    let mut e = Encoder::with_capacity(64);
+    e.write(&version)?;
+    assignment.encode(&mut e, version)?;
+    Ok(e.finish().into_bytes())
+}
+
+/// A consumer group (KIP-848) in the form of DescribeGroups, with the topics that are `is_shown`.
+pub fn as_classic_description(
+    group: consumer_group_describe_response::DescribedGroup,
+    is_shown: impl Fn(&str) -> bool,
+) -> DescribedGroup {
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.into_iter();
+        let topics = topics.filter(|topic| is_shown(&topic.topic_name));
+        let topics = topics.map(|topic| TopicPartition {
+            topic: topic.topic_name,
+            partitions: topic.partitions,
+        });
+        DescribedGroupMember {
+            member_id: member.member_id,
+            group_instance_id: member.instance_id,
+            client_id: member.client_id,
+            client_host: member.client_host,
+            member_metadata: Bytes::new(),
+            member_assignment: encode_assignment(topics.collect(), 0).unwrap_or_default(),
+        }
+    });
+    DescribedGroup {
+        group_id: group.group_id,
+        group_state: group.group_state,
+        protocol_type: "consumer".into(),
+        protocol_data: group.assignor_name,
+        members: members.collect(),
+        group_type: "consumer".into(),
+        ..DescribedGroup::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generated::consumer_protocol_assignment::TopicPartition;
 
     /// After the version: topic "t" with its partitions 0 and 3, and one byte of user data.
     const BODY: &[u8] = b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\x01u";

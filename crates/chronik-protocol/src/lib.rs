@@ -24,7 +24,7 @@ mod text;
 mod varint;
 mod wire;
 
-pub use assignment::decode_assignment;
+pub use assignment::{as_classic_description, decode_assignment, encode_assignment};
 pub use batch::{
     BatchBuilder, BatchError, BatchHeader, BatchIter, ProducerStamp, Record, RecordHeader,
     RecordInfo, RecordIter, RecordProblem, RecordSummary, StoredRecord, TimestampType, find_record,

@@ -51,6 +51,8 @@ pub struct DescribedGroup {
     pub authorized_operations: i32,
     /// v5+, tag 10000
     pub events: Option<Vec<DescribedGroupEvent>>,
+    /// v5+, tag 10001
+    pub group_type: Str,
 }
 
 impl Default for DescribedGroup {
@@ -65,6 +67,7 @@ impl Default for DescribedGroup {
             members: Vec::new(),
             authorized_operations: -2147483648,
             events: None,
+            group_type: Str::default(),
         }
     }
 }
@@ -86,6 +89,7 @@ impl Wire for DescribedGroup {
         d.read_if(v >= 3, &mut m.authorized_operations)?;
         d.tags(v >= 5, |d, tag| match tag {
             10000 => d.tagged(&mut m.events),
+            10001 => d.tagged(&mut m.group_type),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -115,6 +119,9 @@ impl Wire for DescribedGroup {
         let tags = e.begin_tags(v >= 5);
         if v >= 5 && self.events.is_some() {
             e.tagged(tags, 10000, &self.events)?;
+        }
+        if v >= 5 && !self.group_type.is_empty() {
+            e.tagged(tags, 10001, &self.group_type)?;
         }
         Ok(())
     }
