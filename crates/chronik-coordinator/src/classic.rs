@@ -1,4 +1,4 @@
-//! One group of the classic protocol, and the offsets committed to it.
+//! The members of a group of the classic protocol.
 //!
 //! ```text
 //!          first member joins              all joined, or rebalance timeout
@@ -11,11 +11,10 @@
 //!
 //! Kafka's `Dead` is a group that is not in the shard. Keeps I10: a generation begins with all
 //! members that joined, in one protocol; whoever is not in it is refused before anything is done.
-//! Stored metadata is applied by [`Group::apply`] alone, on load and when a record was appended.
+//! Stored metadata is applied by [`ClassicGroup::apply`] alone, on load and when a record was appended.
 //! Absent: which groups there are, and when the shell appends.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,14 +27,13 @@ use chronik_types::{CollectBTree, ErrorCode, Instant, Timestamp};
 
 use crate::classic::member::{MEMBER_EXTRA, Member, Parked, truncated};
 use crate::deadlines::Kind;
-use crate::names::Seeded;
-use crate::offsets::GroupOffsets;
+use crate::events::Events;
+use crate::group::GroupState;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::not_empty;
 use crate::shared::Shared;
 use crate::{Now, encoding};
 
-mod expiry;
 mod invariants;
 mod join;
 mod leave;
@@ -45,75 +43,33 @@ mod renew;
 mod sync;
 mod view;
 
-pub(crate) use expiry::TOMBSTONES_MAX;
 pub(crate) use join::Replacement;
 pub(crate) use leave::left;
 
 /// The type of group, as ListGroups names it.
 pub(crate) const GROUP_TYPE: &str = "classic";
 /// The protocol type of consumers, whose metadata Kafka looks into.
-const CONSUMER: &str = "consumer";
-/// Events kept of a group.
-const EVENTS_MAX: usize = 64;
-/// The most of an event's words, in bytes.
-const EVENT_MAX: usize = 512;
+pub(crate) const CONSUMER: &str = "consumer";
 /// The most of a client's own words in an event, in bytes.
 const WORDS_MAX: usize = 256;
-/// The first check for expired offsets comes early: the coordinator may move more often than the interval.
-const FIRST_EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
 
-/// What a group of this id holds by itself, in bytes: its fields and its deadlines.
-pub(crate) fn group_weight(id: &str) -> usize {
-    1024 + id.len()
-}
-
-/// Where a group is.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum GroupState {
-    /// No members; perhaps offsets.
+/// The state of a classic group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ClassicState {
     Empty,
-    /// Members are asked to join again.
     PreparingRebalance,
-    /// All have joined; the leader assigns.
     CompletingRebalance,
-    /// Every member has its assignment, or can fetch it.
     Stable,
 }
 
-impl GroupState {
-    /// Each of them.
-    pub(crate) const ALL: [Self; 4] = [
-        Self::Empty,
-        Self::PreparingRebalance,
-        Self::CompletingRebalance,
-        Self::Stable,
-    ];
-
-    /// Kafka's name.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
+impl From<ClassicState> for GroupState {
+    fn from(state: ClassicState) -> Self {
+        match state {
+            ClassicState::Empty => Self::Empty,
+            ClassicState::PreparingRebalance => Self::PreparingRebalance,
+            ClassicState::CompletingRebalance => Self::CompletingRebalance,
+            ClassicState::Stable => Self::Stable,
         }
-    }
-}
-
-/// Something that happened to a group, in words.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupEvent {
-    /// When.
-    pub at: Timestamp,
-    /// The generation at that moment.
-    pub generation: i32,
-    /// What.
-    pub what: String,
-}
-
-impl GroupEvent {
-    fn weight(&self) -> usize {
-        size_of::<Self>() + self.what.len()
     }
 }
 
@@ -133,16 +89,16 @@ struct JoinPhase {
 }
 
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct ClassicGroup {
     pub(crate) id: Str,
-    pub(crate) state: GroupState,
+    pub(crate) state: ClassicState,
     /// Since when; none of a group that the log of an old Kafka tells of.
-    state_since: Option<Timestamp>,
+    pub(crate) state_since: Option<Timestamp>,
     /// Whether the log holds its metadata.
     pub(crate) stored: bool,
-    generation: i32,
-    protocol_type: Option<Str>,
-    protocol: Option<Str>,
+    pub(crate) generation: i32,
+    pub(crate) protocol_type: Option<Str>,
+    pub(crate) protocol: Option<Str>,
     leader: Option<Str>,
     members: BTreeMap<Str, Member>,
     /// How many members support each protocol.
@@ -159,19 +115,16 @@ pub(crate) struct Group {
     new_member_added: bool,
     /// When those of `unsynced` are removed.
     sync_ends: Option<Instant>,
-    /// When to look at retention.
-    expiry_at: Option<Instant>,
     /// The topics that consumers subscribe to, if they could be read.
     subscribed: Option<BTreeSet<Str>>,
-    pub(crate) offsets: GroupOffsets,
-    events: VecDeque<GroupEvent>,
+    pub(crate) events: Events,
 }
 
-impl Group {
+impl ClassicGroup {
     pub(crate) fn new(id: &Str) -> Self {
         Self {
             id: id.detached(),
-            state: GroupState::Empty,
+            state: ClassicState::Empty,
             state_since: None,
             stored: false,
             generation: 0,
@@ -187,34 +140,35 @@ impl Group {
             join_phase: None,
             new_member_added: false,
             sync_ends: None,
-            expiry_at: None,
             subscribed: None,
-            offsets: GroupOffsets::default(),
-            events: VecDeque::new(),
+            events: Events::default(),
         }
     }
 
     /// Whether nothing is left of it.
     pub(crate) fn is_gone(&self) -> bool {
         !self.stored
-            && self.offsets.len() == 0
             && self.members.is_empty()
             && self.pending.is_empty()
-            && self.state == GroupState::Empty
+            && self.state == ClassicState::Empty
     }
 
-    /// What it holds besides members and offsets, in bytes.
-    pub(crate) fn own_weight(&self) -> usize {
-        let events = self.events.iter().map(GroupEvent::weight);
-        group_weight(&self.id) + events.sum::<usize>()
+    /// Whether it has neither members nor pending ids.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.state == ClassicState::Empty && self.pending.is_empty()
     }
 
-    /// What it holds with all that is in it, in bytes.
+    /// Whether the topics that its members subscribe to are known and not about to change.
+    pub(crate) fn has_known_subscriptions(&self) -> bool {
+        self.state == ClassicState::Stable && self.is_of_consumers() && self.subscribed.is_some()
+    }
+
+    /// The bytes that its members and pending ids hold.
     pub(crate) fn weight(&self) -> usize {
         let members = self.members.values().map(|m| m.charged);
         let pending = self.pending.values().map(|p| p.charged);
         let each = members.chain(pending).map(|bytes| bytes + MEMBER_EXTRA);
-        self.own_weight() + self.offsets.bytes() + each.sum::<usize>()
+        each.sum()
     }
 
     /// The record that makes a new group known.
@@ -288,9 +242,9 @@ impl Group {
         self.leader = leader.map(Str::detached);
         self.state = if self.members.is_empty() {
             self.protocol = None;
-            GroupState::Empty
+            ClassicState::Empty
         } else {
-            GroupState::Stable
+            ClassicState::Stable
         };
         self.subscribed = self.subscriptions();
     }
@@ -298,12 +252,9 @@ impl Group {
     /// The log says that the group is deleted; its offsets have tombstones of their own.
     pub(crate) fn forget(&mut self, sh: &mut Shared) {
         self.drop_everyone(sh);
-        let offsets = std::mem::take(&mut self.offsets);
         let events = std::mem::take(&mut self.events);
         *self = Self {
-            offsets,
             events,
-            expiry_at: self.expiry_at,
             ..Self::new(&self.id)
         };
     }
@@ -331,50 +282,29 @@ impl Group {
         if self.members.len() > sh.settings.group_size_max {
             self.prepare_rebalance(sh, now, "the group is larger than group.max.size");
         }
-        let interval = sh.settings.offsets_retention_check_interval;
-        let wait = self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
-        self.look_at_retention(sh, now, wait);
+        // A group that was converted from the consumer protocol is stored without a leader.
+        if self.state == ClassicState::Stable && self.leader.is_none() {
+            self.prepare_rebalance(sh, now, "the group has no leader");
+        }
     }
 
-    /// A part of the interval that goes by the group's id: what all groups do once in it after a
-    /// start is not to fall on one instant.
-    fn share_of(&self, sh: &Shared, interval: Duration) -> Duration {
-        const PARTS: u32 = 1 << 16;
-        let hash = Seeded(sh.settings.hash_seed).hash_one(self.id.as_bytes());
-        let part = u32::try_from(hash % u64::from(PARTS)).unwrap_or(0);
-        interval / PARTS * part
+    pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) {
+        match kind {
+            Kind::Join => self.join_is_due(sh, now),
+            Kind::Sync => self.sync_is_due(sh, now),
+            Kind::Session(member) => self.session_is_due(sh, now, &member),
+            Kind::Pending(member) => self.pending_is_due(sh, now, &member),
+            Kind::Rebalance(_) | Kind::Downgrade | Kind::Expiry => {}
+        }
     }
 
-    fn set_state(&mut self, state: GroupState, now: Now) {
+    fn set_state(&mut self, state: ClassicState, now: Now) {
         self.state = state;
         self.state_since = Some(now.wall);
     }
 
-    /// The oldest event, except that the latest starts of rebalances outlast other events, of
-    /// which a large group has one per member.
-    fn first_to_evict(&self) -> usize {
-        const STARTS_KEPT: usize = 10;
-        let is_start = |event: &GroupEvent| event.what.starts_with("rebalance started");
-        if self.events.iter().filter(|it| is_start(it)).count() > STARTS_KEPT {
-            return 0;
-        }
-        self.events.iter().position(|it| !is_start(it)).unwrap_or(0)
-    }
-
-    /// Keeps an event, and evicts one if the list is full.
-    pub(crate) fn event(&mut self, sh: &mut Shared, now: Now, what: String) {
-        if self.events.len() == EVENTS_MAX
-            && let Some(oldest) = self.events.remove(self.first_to_evict())
-        {
-            sh.charge.change(oldest.weight(), 0);
-        }
-        let event = GroupEvent {
-            at: now.wall,
-            generation: self.generation,
-            what: truncated(&what, EVENT_MAX).to_owned(),
-        };
-        sh.charge.change(0, event.weight());
-        self.events.push_back(event);
+    fn event(&mut self, sh: &mut Shared, now: Now, what: String) {
+        self.events.push(sh, now, self.generation, what);
     }
 
     /// Whether a member of this id, and of this instance if it is static, is in the group.
@@ -512,7 +442,7 @@ impl Group {
         }
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            for topic in subscription(member.metadata(protocol))? {
+            for topic in subscription(member.metadata(protocol))?.1.topics {
                 topics.insert(topic.detached());
             }
         }
@@ -525,7 +455,7 @@ impl Group {
         self.is_of_consumers() && topics.is_some_and(|topics| topics.contains(topic))
     }
 
-    fn is_of_consumers(&self) -> bool {
+    pub(crate) fn is_of_consumers(&self) -> bool {
         self.protocol_type.as_ref().is_some_and(|t| *t == *CONSUMER)
     }
 }
@@ -539,17 +469,17 @@ fn release(counts: &mut BTreeMap<Str, usize>, name: &Str) {
     }
 }
 
-/// The topics of a consumer's metadata; none if it cannot be read.
-fn subscription(metadata: Bytes) -> Option<Vec<Str>> {
+/// Decodes a consumer's metadata, and returns it with its version.
+pub(crate) fn subscription(metadata: Bytes) -> Option<(i16, ConsumerProtocolSubscription)> {
     let mut d = Decoder::new(metadata, Limits::default());
     let version: i16 = d.read().ok()?;
     // A newer version only adds at the end.
     let version = version.min(*ConsumerProtocolSubscription::VERSIONS.end());
     let subscription = ConsumerProtocolSubscription::decode(&mut d, version).ok()?;
-    Some(subscription.topics)
+    Some((version, subscription))
 }
 
-fn join_error(error: ErrorCode, member: Option<&Str>) -> JoinGroupResponse {
+pub(crate) fn join_error(error: ErrorCode, member: Option<&Str>) -> JoinGroupResponse {
     JoinGroupResponse {
         error_code: error.code(),
         member_id: member.cloned().unwrap_or_default(),
@@ -557,7 +487,7 @@ fn join_error(error: ErrorCode, member: Option<&Str>) -> JoinGroupResponse {
     }
 }
 
-fn sync_error(error: ErrorCode) -> SyncGroupResponse {
+pub(crate) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse {
         error_code: error.code(),
         ..SyncGroupResponse::default()
@@ -577,6 +507,6 @@ fn answer_sync(sh: &mut Shared, parked: Option<Parked>, reply: SyncGroupResponse
 }
 
 /// A client's own words, bounded.
-fn words(text: Option<&Str>) -> &str {
+pub(crate) fn words(text: Option<&Str>) -> &str {
     text.map_or("not provided", |text| truncated(text.as_str(), WORDS_MAX))
 }

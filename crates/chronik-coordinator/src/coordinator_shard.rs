@@ -8,11 +8,14 @@
 //!
 //! [`finish`]: CoordinatorShard::finish
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{Instant, ProducerId, TopicId, TransactionResult};
 
 use crate::Now;
+use crate::cluster::ClusterMetadata;
 use crate::decision::{AppendFailed, BatchKind, Decision};
 use crate::encoding::ReplayError;
 use crate::reply::{Answer, Ticket};
@@ -80,6 +83,10 @@ pub trait CoordinatorShard: Sized + Send + 'static {
         decision: Decision<Self::FollowUp>,
         appended: Result<(), AppendFailed>,
     ) -> Vec<Answer<Self::Reply>>;
+
+    /// Topics, their partition counts, ACLs or group configurations have changed. The shell also calls
+    /// this between [`Self::loaded`] and the first request. Calls may arrive out of order.
+    fn metadata_changed(&mut self, _now: Now, _metadata: Arc<dyn ClusterMetadata>) {}
 
     /// Topics are deleted. The records that take away what the state says of them come from
     /// [`Self::due`]. A state that says nothing of topics has nothing to do.

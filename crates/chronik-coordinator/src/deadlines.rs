@@ -20,6 +20,10 @@ pub(crate) enum Kind {
     Session(Str),
     /// The time by which a member must have joined with the id that it was given.
     Pending(Str),
+    /// The time by which a member of a consumer group must have revoked partitions, joined or synced.
+    Rebalance(Str),
+    /// The conversion of a consumer group that has only classic members left.
+    Downgrade,
     /// Retention of offsets, and removal of the group.
     Expiry,
 }
@@ -63,6 +67,10 @@ impl<T: Ord + Clone> Deadlines<T> {
         if let Some((timer, at)) = self.by_timer.remove_entry(timer) {
             self.by_time.remove(&(at, timer));
         }
+    }
+
+    pub(crate) fn is_armed(&self, timer: &T) -> bool {
+        self.by_timer.contains_key(timer)
     }
 
     /// Takes a timer that is due.

@@ -6,6 +6,7 @@ use chronik_protocol::generated::{OffsetCommitResponse, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TransactionMarker};
 
 use crate::classic::Replacement;
+use crate::consumer::Outcome;
 use crate::encoding::Record;
 use crate::reply::{Answer, Reply, Ticket};
 use crate::request::JoinGroup;
@@ -52,6 +53,8 @@ pub(crate) enum Step {
     Replace(Box<Replacement>),
     /// The leader's assignment is stored: hand it out.
     Sync { group: Str },
+    /// A consumer group changes, or responds.
+    Consumer(Box<Outcome>),
     /// Offsets are committed.
     Commit {
         group: Str,

@@ -1,7 +1,8 @@
 //! Records of `__consumer_offsets`: bytes to facts and back.
 //!
 //! ```text
-//! key:   i16 type, message   type 0, 1 an offset; 2 a group; 3 and above other kinds of groups
+//! key:   i16 type, message   type 0, 1 an offset; 2 a classic group;
+//!                            3, 5 to 8 and 16 a consumer group; the rest other kinds of groups
 //! value: i16 version, message; none is a tombstone
 //! ```
 //!
@@ -13,7 +14,9 @@ use bytes::Bytes;
 use chronik_protocol::generated::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
 };
-use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message};
+use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message, Str};
+
+use crate::consumer::{self, Change};
 
 /// A record to append. Its timestamp is the time of the call that made it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +85,8 @@ const GROUP_VERSION: i16 = 3;
 pub(crate) enum GroupRecord {
     Offset(OffsetCommitKey, Option<OffsetCommitValue>),
     Group(GroupMetadataKey, Option<GroupMetadataValue>),
+    /// The id of a consumer group, and the new value of one of its keys.
+    Consumer(Str, Change),
     /// Of another kind of group.
     Other,
 }
@@ -107,7 +112,10 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRe
             let key = GroupMetadataKey::decode(&mut d, 0)?;
             Ok(GroupRecord::Group(key, read_value(record_type, value)?))
         }
-        3..=NEWEST_TYPE => Ok(GroupRecord::Other),
+        3..=NEWEST_TYPE => Ok(match consumer::read_record(record_type, &mut d, value)? {
+            Some((group, change)) => GroupRecord::Consumer(group, change),
+            None => GroupRecord::Other,
+        }),
         _ => Err(ReplayError::UnknownType(record_type)),
     }
 }

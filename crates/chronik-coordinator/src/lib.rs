@@ -20,11 +20,16 @@
 //! current members commit, sync and own partitions (I10).
 //! Absent on purpose: no runtime, no files, no clock, no entropy; `now` and random ids are handed in.
 
+mod assignor;
 mod classic;
+mod cluster;
+mod consumer;
 mod coordinator_shard;
 mod deadlines;
 mod decision;
 mod encoding;
+mod events;
+mod group;
 mod names;
 mod offsets;
 mod pending_offsets;
@@ -39,10 +44,14 @@ pub mod transaction;
 
 use chronik_types::{Instant, Timestamp};
 
-pub use classic::{GroupEvent, GroupState};
+pub use assignor::Assignor;
+pub use cluster::{ClusterMetadata, ConsumerTiming};
+pub use consumer::{ConsumerHeartbeat, PatternMatch, Refusal};
 pub use coordinator_shard::CoordinatorShard;
 pub use decision::{AppendFailed, BatchKind, Decision, FollowUp};
 pub use encoding::{Record, ReplayError};
+pub use events::GroupEvent;
+pub use group::GroupState;
 pub use offsets::Committed;
 pub use placement::partition_of;
 pub use reply::{After, Answer, Reply, Ticket};

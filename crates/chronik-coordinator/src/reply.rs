@@ -1,12 +1,14 @@
 //! What the shard says: answers to tickets, and from when on the shell may send them.
 
+use chronik_protocol::Str;
+use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
 use chronik_protocol::generated::list_groups_response::ListedGroup;
 use chronik_protocol::generated::offset_fetch_response::OffsetFetchResponseGroup;
 use chronik_protocol::generated::{
-    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse,
-    OffsetDeleteResponse, SyncGroupResponse,
+    ConsumerGroupHeartbeatResponse, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse,
+    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse,
 };
 use chronik_types::ErrorCode;
 
@@ -28,6 +30,18 @@ pub enum Reply {
     Heartbeat(HeartbeatResponse),
     /// To LeaveGroup.
     LeaveGroup(LeaveGroupResponse),
+    /// To ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// To ConsumerGroupHeartbeat, which had no effect: the shell matches the member's regular
+    /// expression against the topics, and repeats the request with the result.
+    MatchPattern {
+        /// The regular expression.
+        pattern: Str,
+        /// Whether the group has no earlier result for it.
+        is_new: bool,
+    },
+    /// To ConsumerGroupDescribe, for the groups of this shard.
+    DescribeConsumerGroups(Vec<DescribedConsumerGroup>),
     /// To OffsetCommit and TxnOffsetCommit; names and topic ids as in the request.
     OffsetCommit(OffsetCommitResponse),
     /// To a marker.

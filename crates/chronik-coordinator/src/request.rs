@@ -14,6 +14,8 @@ use chronik_types::{
     LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, TransactionMarker, Uuid,
 };
 
+use crate::consumer::ConsumerHeartbeat;
+
 /// A request to the groups of one shard. One that names several groups comes once per shard, with
 /// the groups that hash there.
 #[derive(Clone, PartialEq, Debug)]
@@ -26,6 +28,10 @@ pub enum Request {
     Heartbeat(Heartbeat),
     /// Remove members.
     LeaveGroup(LeaveGroup),
+    /// Join, stay in or leave a consumer group.
+    ConsumerHeartbeat(ConsumerHeartbeat),
+    /// Describe consumer groups by id.
+    DescribeConsumerGroups(Vec<Str>),
     /// Commit offsets.
     OffsetCommit(OffsetCommit),
     /// Commit offsets in a transaction.
@@ -159,8 +165,8 @@ pub struct OffsetCommit {
     pub instance: Option<Str>,
     /// How long to keep the offsets (v2-4); otherwise as the broker does.
     pub retention: Option<Duration>,
-    /// Whether a generation of a group that does not exist is GROUP_ID_NOT_FOUND (v9), and not
-    /// ILLEGAL_GENERATION.
+    /// Whether the version has member epochs (v9). A generation of a group that does not exist is
+    /// then GROUP_ID_NOT_FOUND, and not ILLEGAL_GENERATION.
     pub tells_group_not_found: bool,
     /// What to commit.
     pub topics: Vec<CommitTopic>,
@@ -206,6 +212,8 @@ pub struct CommitPartition {
 pub struct OffsetFetch {
     /// The group.
     pub group: Str,
+    /// The id and epoch of the member that sends the request (v9); only consumer groups check them.
+    pub member: Option<(Str, i32)>,
     /// Which; none for all.
     pub topics: Option<Vec<FetchTopic>>,
     /// Whether a partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT (v7).

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::assignor::Assignor;
 use crate::room::CoordinatorMemory;
 
 /// Kafka's broker settings, and our own bounds.
@@ -16,6 +17,14 @@ pub struct Settings {
     pub initial_rebalance_delay: Duration,
     /// `group.max.size`, in members.
     pub group_size_max: usize,
+    /// `group.consumer.max.size`, in members.
+    pub consumer_group_size_max: usize,
+    /// `group.consumer.assignors`; the first is the default.
+    pub assignors: Vec<Assignor>,
+    /// Whether `group.consumer.migration.policy` lets a classic group with members become a consumer group.
+    pub may_upgrade: bool,
+    /// Whether it lets a consumer group with members become a classic group.
+    pub may_downgrade: bool,
     /// `offset.metadata.max.bytes`; Kafka counts UTF-16 code units.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`.
@@ -51,6 +60,10 @@ impl Default for Settings {
             session_timeout_max: Duration::from_secs(30 * 60),
             initial_rebalance_delay: Duration::from_secs(3),
             group_size_max: usize::MAX,
+            consumer_group_size_max: usize::MAX,
+            assignors: Assignor::ALL.to_vec(),
+            may_upgrade: true,
+            may_downgrade: true,
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check_interval: Duration::from_secs(600),

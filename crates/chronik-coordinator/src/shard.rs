@@ -6,6 +6,7 @@
 //! Absent: the log itself, and the high watermark that some answers wait for.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,11 +19,13 @@ use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
 
 use crate::Now;
-use crate::classic::{Group, GroupEvent, GroupState};
+use crate::cluster::ClusterMetadata;
 use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::{Kind, Timer};
 use crate::decision::{AppendFailed, BatchKind, Decision, FollowUp, Step};
 use crate::encoding::{self, GroupRecord, Record, ReplayError};
+use crate::events::GroupEvent;
+use crate::group::{Group, GroupKind, GroupState};
 use crate::names::{Names, Seeded};
 use crate::offsets::Committed;
 use crate::pending_offsets::OffsetKey;
@@ -33,6 +36,7 @@ use crate::shared::Shared;
 
 mod admin;
 mod commit;
+mod consumer;
 mod membership;
 mod transactions;
 
@@ -45,8 +49,14 @@ pub struct Facts {
     pub preparing_rebalance: usize,
     /// Groups in `CompletingRebalance`.
     pub completing_rebalance: usize,
+    /// Groups in `Assigning`.
+    pub assigning: usize,
+    /// Groups in `Reconciling`.
+    pub reconciling: usize,
     /// Groups in `Stable`.
     pub stable: usize,
+    /// Groups of the consumer protocol, in any state.
+    pub consumer_groups: usize,
     /// Committed offsets of all groups.
     pub offsets: usize,
     /// Offsets of open transactions.
@@ -60,13 +70,15 @@ pub struct Facts {
 pub struct GroupView {
     /// Its id.
     pub id: Str,
+    /// `classic` or `consumer`.
+    pub group_type: &'static str,
     /// Its state.
     pub state: GroupState,
-    /// Its generation; 0 before the first.
+    /// Its generation, 0 before the first; or the epoch of a consumer group.
     pub generation: i32,
     /// What it is about.
     pub protocol_type: Option<Str>,
-    /// The protocol of the generation.
+    /// The protocol of the generation, or the assignor of a consumer group.
     pub protocol: Option<Str>,
     /// The member that assigns.
     pub leader: Option<Str>,
@@ -157,30 +169,8 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
-        match encoding::read(key, value)? {
-            GroupRecord::Offset(key, value) => {
-                let key = OffsetKey {
-                    group: key.group,
-                    topic: key.topic,
-                    partition: PartitionId::new(key.partition),
-                };
-                self.change_pending(|pending| pending.supersede(&key));
-                match value {
-                    Some(value) => self.set_offset(&key, Committed::from_value(&value)),
-                    None => self.remove_offset(&key),
-                }
-            }
-            GroupRecord::Group(key, Some(value)) => {
-                let at = self.group_or_new(&key.group);
-                self.groups[at].apply(&mut self.shared, &value);
-            }
-            GroupRecord::Group(key, None) => {
-                if let Some(group) = self.groups.get_mut(&key.group) {
-                    group.forget(&mut self.shared);
-                    self.remove_if_gone(&key.group);
-                }
-            }
-            GroupRecord::Other => {}
+        if let Some(group) = self.apply(key, value)? {
+            self.remove_if_gone(&group);
         }
         Ok(())
     }
@@ -225,6 +215,8 @@ impl CoordinatorShard for GroupShard {
             Request::SyncGroup(sync) => self.sync(now, &sync, ticket),
             Request::Heartbeat(heartbeat) => self.heartbeat(now, &heartbeat, ticket),
             Request::LeaveGroup(leave) => self.leave(now, &leave, ticket),
+            Request::ConsumerHeartbeat(beat) => self.consumer_heartbeat(now, &beat, ticket),
+            Request::DescribeConsumerGroups(ids) => self.describe_consumer_groups(&ids, ticket),
             Request::OffsetCommit(commit) => self.commit(now, commit, None, ticket),
             Request::TxnOffsetCommit(request) => {
                 let producer = (request.producer_id, request.producer_epoch);
@@ -257,17 +249,17 @@ impl CoordinatorShard for GroupShard {
                 continue;
             };
             let sh = &mut self.shared;
-            let mut step = Step::Nothing;
-            match kind {
-                Kind::Join => group.join_is_due(sh, now),
-                Kind::Sync => group.sync_is_due(sh, now),
-                Kind::Session(member) => group.session_is_due(sh, now, &member),
-                Kind::Pending(member) => group.pending_is_due(sh, now, &member),
-                Kind::Expiry => {
+            let step = match (&mut group.kind, kind) {
+                (_, Kind::Expiry) => {
                     group.expiry_is_due(sh, now);
-                    step = Step::Expire { group: id.clone() };
+                    Step::Expire { group: id.clone() }
                 }
-            }
+                (GroupKind::Classic(group), kind) => {
+                    group.timer_is_due(sh, now, kind);
+                    Step::Nothing
+                }
+                (GroupKind::Consumer(group), kind) => group.timer_is_due(sh, now, kind).into(),
+            };
             self.remove_if_gone(&id);
             let sh = &self.shared;
             if !sh.records.is_empty() || !sh.answers.is_empty() || sh.unwritable {
@@ -296,16 +288,26 @@ impl CoordinatorShard for GroupShard {
         };
         // A takeover changes who is in the group, which the record then finds done.
         if let Step::Replace(replacement) = &step
-            && let Some(group) = self.groups.get_mut(&replacement.join.group)
+            && let Some(group) = self
+                .groups
+                .get_mut(&replacement.join.group)
+                .and_then(Group::classic)
         {
             group.finish_replacement(&mut self.shared, now, replacement, appended);
         }
+        // A batch that converts a group removes it first, and the group must keep its events.
+        let mut emptied = Vec::new();
         if appended.is_ok() {
+            if let Step::Consumer(outcome) = &step {
+                self.prepare_conversion(outcome);
+            }
             for record in &records {
                 let (key, value) = (Some(&record.key), record.value.as_ref());
                 let replayed = match kind {
                     BatchKind::Transactional(id, _) => self.replay_transactional(id, key, value),
-                    BatchKind::Plain | BatchKind::Marker(_) => self.replay(key, value),
+                    BatchKind::Plain | BatchKind::Marker(_) => {
+                        self.apply(key, value).map(|group| emptied.extend(group))
+                    }
                 };
                 debug_check!(
                     replayed.is_ok(),
@@ -313,11 +315,28 @@ impl CoordinatorShard for GroupShard {
                 );
             }
         }
+        for group in &emptied {
+            self.remove_if_gone(group);
+        }
         self.step(now, step, appended);
         let mut followed = std::mem::take(&mut self.shared.answers);
         wait_for(&records, &mut followed);
         answers.append(&mut followed);
         answers
+    }
+
+    fn metadata_changed(&mut self, now: Now, metadata: Arc<dyn ClusterMetadata>) {
+        let known = self.shared.cluster.version();
+        if metadata.version() < known {
+            return;
+        }
+        self.shared.cluster = metadata;
+        if known == 0 {
+            // The session timeouts of consumer groups were not known when the log was loaded.
+            for group in self.groups.values_mut().filter_map(Group::consumer) {
+                group.start_timers(&mut self.shared, now);
+            }
+        }
     }
 
     fn unknown_topics(&mut self, known: impl Fn(TopicId) -> bool) {
@@ -380,7 +399,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn unload(mut self) -> Vec<Answer<Reply>> {
-        for group in self.groups.values_mut() {
+        for group in self.groups.values_mut().filter_map(Group::classic) {
             group.turn_away(&mut self.shared, ErrorCode::NotCoordinator);
         }
         std::mem::take(&mut self.shared.answers)
@@ -391,7 +410,7 @@ impl GroupShard {
     /// The client of a ticket has gone. Its member stays as it is, but nobody is answered.
     pub fn cancel(&mut self, ticket: Ticket) {
         if let Some((group, member)) = self.shared.parked.remove(&ticket)
-            && let Some(group) = self.groups.get_mut(&group)
+            && let Some(group) = self.groups.get_mut(&group).and_then(Group::classic)
         {
             group.cancel(&member, ticket);
         }
@@ -406,10 +425,13 @@ impl GroupShard {
             ..Facts::default()
         };
         for group in self.groups.values() {
-            *match group.state {
+            facts.consumer_groups += usize::from(matches!(group.kind, GroupKind::Consumer(_)));
+            *match group.state() {
                 GroupState::Empty => &mut facts.empty,
                 GroupState::PreparingRebalance => &mut facts.preparing_rebalance,
                 GroupState::CompletingRebalance => &mut facts.completing_rebalance,
+                GroupState::Assigning => &mut facts.assigning,
+                GroupState::Reconciling => &mut facts.reconciling,
                 GroupState::Stable => &mut facts.stable,
             } += 1;
         }
@@ -444,13 +466,13 @@ impl GroupShard {
         let with_members = self.groups.values().filter(|group| group.members() > 0);
         let without = self.groups.values().filter(|group| group.members() == 0);
         let groups = with_members.chain(without);
-        groups.map(|group| (&group.id, group.state, group.members()))
+        groups.map(|group| (&group.id, group.state(), group.members()))
     }
 
     /// A group as plain data, with so many of its committed offsets at most.
     pub fn group(&self, id: &str, offsets_max: usize) -> Option<GroupView> {
         let group = self.groups.get(id)?;
-        Some(group.view(offsets_max))
+        Some(group.view(&self.shared, offsets_max))
     }
 
     /// A committed offset.
@@ -475,7 +497,7 @@ impl GroupShard {
     /// The events of a group, the oldest first; at most 64.
     pub fn events(&self, group: &str) -> impl Iterator<Item = &GroupEvent> {
         let group = self.groups.get(group);
-        group.into_iter().flat_map(Group::events)
+        group.into_iter().flat_map(|group| group.events().iter())
     }
 
     /// What this call has gathered.
@@ -496,8 +518,9 @@ impl GroupShard {
         match step {
             Step::Nothing | Step::Replace(_) => {}
             Step::Join(join, ticket) => self.finish_join(now, *join, ticket, appended),
+            Step::Consumer(outcome) => self.finish_consumer(now, *outcome, appended),
             Step::Sync { group } => {
-                if let Some(group) = self.groups.get_mut(&group) {
+                if let Some(group) = self.groups.get_mut(&group).and_then(Group::classic) {
                     group.finish_sync(&mut self.shared, now, appended);
                 }
             }
@@ -522,11 +545,8 @@ impl GroupShard {
                 self.finish_delete_groups(ticket, results, appended);
             }
             Step::Expire { group } => {
-                let interval = self.shared.settings.offsets_retention_check_interval;
-                if appended.is_err()
-                    && let Some(group) = self.groups.get_mut(&group)
-                {
-                    group.look_at_retention(&mut self.shared, now, interval);
+                if appended.is_err() && self.groups.contains_key(&group) {
+                    self.shared.schedule_retention_check(&group, now);
                 }
             }
             Step::Expunge => {
@@ -535,6 +555,46 @@ impl GroupShard {
                 }
             }
         }
+    }
+
+    /// Applies a record. Returns the id of a group of which nothing may be left.
+    fn apply(
+        &mut self,
+        key: Option<&Bytes>,
+        value: Option<&Bytes>,
+    ) -> Result<Option<Str>, ReplayError> {
+        match encoding::read(key, value)? {
+            GroupRecord::Offset(key, value) => {
+                let key = OffsetKey {
+                    group: key.group,
+                    topic: key.topic,
+                    partition: PartitionId::new(key.partition),
+                };
+                self.change_pending(|pending| pending.supersede(&key));
+                match value {
+                    Some(value) => self.set_offset(&key, Committed::from_value(&value)),
+                    None => self.remove_offset(&key),
+                }
+            }
+            GroupRecord::Group(key, Some(value)) => {
+                let at = self.group_or_new(&key.group);
+                self.groups[at].apply_classic(&mut self.shared, &value);
+            }
+            GroupRecord::Group(key, None) => {
+                if let Some(group) = self.groups.get_mut(&key.group).and_then(Group::classic) {
+                    group.forget(&mut self.shared);
+                    return Ok(Some(key.group));
+                }
+            }
+            GroupRecord::Consumer(id, change) => {
+                let is_tombstone = change.is_tombstone();
+                let at = self.group_or_new(&id);
+                self.groups[at].apply_consumer(&mut self.shared, change);
+                return Ok(is_tombstone.then_some(id));
+            }
+            GroupRecord::Other => {}
+        }
+        Ok(None)
     }
 
     fn set_offset(&mut self, key: &OffsetKey, committed: Committed) {
@@ -581,6 +641,7 @@ impl GroupShard {
             self.shared.disarm(&group, Kind::Expiry);
             self.shared.disarm(&group, Kind::Join);
             self.shared.disarm(&group, Kind::Sync);
+            self.shared.disarm(&group, Kind::Downgrade);
             if let Some(group) = self.groups.swap_remove(id) {
                 self.shared.charge.change(group.own_weight(), 0);
             }

@@ -1,10 +1,13 @@
 //! What all groups of a shard share: settings, deadlines, who waits, and what a call has gathered.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_protocol::{BatchBuilder, BatchHeader, EncodeError, Str};
 use chronik_types::Instant;
 
+use crate::Now;
+use crate::cluster::{ClusterMetadata, NoMetadata};
 use crate::deadlines::{Deadlines, Kind, Timer};
 use crate::encoding::Record;
 use crate::pending_offsets::PendingOffsets;
@@ -16,6 +19,7 @@ use crate::settings::Settings;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
+    pub(crate) cluster: Arc<dyn ClusterMetadata>,
     pub(crate) deadlines: Deadlines,
     /// Requests that wait in a member: (group, member).
     pub(crate) parked: BTreeMap<Ticket, (Str, Str)>,
@@ -39,6 +43,7 @@ impl Shared {
         Self {
             charge: Charge::new(settings.room.clone()),
             settings,
+            cluster: Arc::new(NoMetadata),
             deadlines: Deadlines::default(),
             parked: BTreeMap::new(),
             held_bytes: 0,
@@ -84,6 +89,11 @@ impl Shared {
         fits
     }
 
+    /// Whether the gathered records take half of a batch or more.
+    pub(crate) fn is_batch_half_full(&self) -> bool {
+        self.record_bytes >= self.settings.batch_bytes_max / 2
+    }
+
     fn size_as_next(&self, record: &Record) -> usize {
         BatchBuilder::record_size(
             self.records.len(),
@@ -115,6 +125,18 @@ impl Shared {
     pub(crate) fn arm(&mut self, group: &Str, kind: Kind, at: Instant) {
         let group = group.clone();
         self.deadlines.arm(Timer { group, kind }, at);
+    }
+
+    /// Unlike [`Self::arm`], this also postpones a deadline.
+    pub(crate) fn rearm(&mut self, group: &Str, kind: Kind, at: Instant) {
+        self.disarm(group, kind.clone());
+        self.arm(group, kind, at);
+    }
+
+    /// Checks the group's retention within `offsets.retention.check.interval.ms`.
+    pub(crate) fn schedule_retention_check(&mut self, group: &Str, now: Now) {
+        let at = now.instant + self.settings.offsets_retention_check_interval;
+        self.arm(group, Kind::Expiry, at);
     }
 
     pub(crate) fn disarm(&mut self, group: &Str, kind: Kind) {

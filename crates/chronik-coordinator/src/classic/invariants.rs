@@ -1,9 +1,9 @@
 //! What is true of a group between any two calls.
 
-use super::{Group, GroupState};
+use super::{ClassicGroup, ClassicState};
 use crate::shared::Shared;
 
-impl Group {
+impl ClassicGroup {
     /// Panics if an invariant of the group does not hold. Gives what its members hold, in bytes.
     pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
         let id = &self.id;
@@ -61,7 +61,7 @@ impl Group {
             self.generation >= 0 || self.stored,
             "{id}: the generation is negative"
         );
-        let prepares = self.state == GroupState::PreparingRebalance;
+        let prepares = self.state == ClassicState::PreparingRebalance;
         assert_eq!(
             prepares,
             self.join_phase.is_some(),
@@ -71,26 +71,22 @@ impl Group {
             prepares || self.joining == 0,
             "{id}: a JoinGroup is pending outside PreparingRebalance"
         );
-        let completes = self.state == GroupState::CompletingRebalance;
+        let completes = self.state == ClassicState::CompletingRebalance;
         let syncing = self.members.values().any(|m| m.sync.is_some());
         assert!(
             completes || !syncing,
             "{id}: a SyncGroup is pending outside CompletingRebalance"
         );
         match self.state {
-            GroupState::Empty => {
-                assert!(
-                    self.expiry_at.is_some(),
-                    "{id}: an empty group has no expiry check"
-                );
+            ClassicState::Empty => {
                 assert!(self.members.is_empty(), "{id}: an empty group has members");
                 assert!(
                     self.leader.is_none() && self.protocol.is_none(),
                     "{id}: an empty group has a leader or a protocol"
                 );
             }
-            GroupState::PreparingRebalance => {}
-            GroupState::CompletingRebalance | GroupState::Stable => {
+            ClassicState::PreparingRebalance => {}
+            ClassicState::CompletingRebalance | ClassicState::Stable => {
                 assert!(
                     !self.members.is_empty(),
                     "{id}: the generation has no members"

@@ -12,7 +12,9 @@ use chronik_protocol::generated::group_metadata_value::GroupMetadataValue;
 use chronik_protocol::generated::join_group_response::JoinGroupResponseMember;
 use chronik_types::ErrorCode;
 
-use super::{Group, GroupState, Pending, answer_join, answer_sync, join_error, sync_error, words};
+use super::{
+    ClassicGroup, ClassicState, Pending, answer_join, answer_sync, join_error, sync_error, words,
+};
 use crate::classic::member::{
     MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight, truncated,
 };
@@ -34,7 +36,7 @@ pub(crate) struct Replacement {
     new: Str,
 }
 
-impl Group {
+impl ClassicGroup {
     /// A member joins. Gives a takeover that has to be stored first; the record is gathered.
     pub(crate) fn join(
         &mut self,
@@ -69,9 +71,9 @@ impl Group {
         let (charged, is_joining) = known.map_or((0, false), |m| (m.charged, m.join.is_some()));
         let max = sh.settings.group_size_max;
         let has_room = match self.state {
-            GroupState::Empty => true,
-            GroupState::PreparingRebalance => is_joining || self.joining < max,
-            GroupState::CompletingRebalance | GroupState::Stable => {
+            ClassicState::Empty => true,
+            ClassicState::PreparingRebalance => is_joining || self.joining < max,
+            ClassicState::CompletingRebalance | ClassicState::Stable => {
                 known.is_some() || self.members.len() < max
             }
         };
@@ -184,20 +186,20 @@ impl Group {
         let same = self.members.get(id).map(|m| m.protocols == join.protocols) == Some(true);
         let is_leader = self.leader.as_ref() == Some(id);
         match self.state {
-            GroupState::Empty => Err(ErrorCode::UnknownMemberId),
-            GroupState::CompletingRebalance if same => {
+            ClassicState::Empty => Err(ErrorCode::UnknownMemberId),
+            ClassicState::CompletingRebalance if same => {
                 let reply = self.joined(id, is_leader);
                 sh.answer(ticket, Reply::JoinGroup(reply), After::AfterAppended);
                 Ok(())
             }
-            GroupState::Stable if same && !is_leader => {
+            ClassicState::Stable if same && !is_leader => {
                 let reply = self.joined(id, false);
                 sh.answer(ticket, Reply::JoinGroup(reply), After::AfterAppended);
                 Ok(())
             }
-            GroupState::PreparingRebalance
-            | GroupState::CompletingRebalance
-            | GroupState::Stable => {
+            ClassicState::PreparingRebalance
+            | ClassicState::CompletingRebalance
+            | ClassicState::Stable => {
                 self.update(sh, id, &join, ticket);
                 let why = if is_leader && same {
                     "the leader rejoined"
@@ -280,7 +282,7 @@ impl Group {
         ticket: Ticket,
     ) -> Option<Replacement> {
         let chosen = self.select_protocol(Some((&old, &join.protocols)));
-        if self.state == GroupState::Stable && chosen == self.protocol {
+        if self.state == ClassicState::Stable && chosen == self.protocol {
             let value = self.value_with(&old, &new, &join);
             self.store(sh, &value);
             return Some(Replacement {

@@ -5,13 +5,13 @@ use chronik_protocol::generated::LeaveGroupResponse;
 use chronik_protocol::generated::leave_group_response::MemberResponse;
 use chronik_types::ErrorCode;
 
-use super::{Group, words};
+use super::{ClassicGroup, words};
 use crate::Now;
 use crate::deadlines::Kind;
 use crate::request::{LeaveGroup, Leaver};
 use crate::shared::Shared;
 
-impl Group {
+impl ClassicGroup {
     /// Each leaver is judged for itself; the group rebalances once.
     pub(crate) fn leave(
         &mut self,

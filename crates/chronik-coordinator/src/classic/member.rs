@@ -157,7 +157,7 @@ pub(crate) fn pending_weight(id: &Str) -> usize {
     OVERHEAD + id.len()
 }
 
-fn protocols_weight(protocols: &[Protocol]) -> usize {
+pub(crate) fn protocols_weight(protocols: &[Protocol]) -> usize {
     let each = protocols.iter();
     each.map(|p| size_of::<Protocol>() + p.name.len() + p.metadata.len())
         .sum()
@@ -207,6 +207,6 @@ fn hyphenated(uuid: Uuid) -> String {
     parts.join("-")
 }
 
-fn as_millis(timeout: Duration) -> i32 {
+pub(crate) fn as_millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }

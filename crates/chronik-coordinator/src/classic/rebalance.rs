@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{CollectBTree, ErrorCode};
 
-use super::{Group, GroupState, JoinPhase, answer_join, answer_sync, sync_error};
+use super::{ClassicGroup, ClassicState, JoinPhase, answer_join, answer_sync, sync_error};
 use crate::Now;
 use crate::deadlines::Kind;
 use crate::reply::After;
@@ -17,7 +17,7 @@ use crate::shared::Shared;
 /// The least to wait for static members of which none has joined.
 const NOBODY_JOINED_WAIT: Duration = Duration::from_secs(1);
 
-impl Group {
+impl ClassicGroup {
     /// Whether a rebalance of a group that was empty still gathers members.
     pub(super) fn is_initial(&self) -> bool {
         self.join_phase.is_some_and(|phase| phase.initial.is_some())
@@ -26,21 +26,21 @@ impl Group {
     /// Something changed: begin a rebalance, or see whether the one under way is complete.
     pub(super) fn rebalance_or_complete(&mut self, sh: &mut Shared, now: Now, reason: &str) {
         match self.state {
-            GroupState::PreparingRebalance => self.maybe_complete_join(sh, now),
-            GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
+            ClassicState::PreparingRebalance => self.maybe_complete_join(sh, now),
+            ClassicState::Empty | ClassicState::CompletingRebalance | ClassicState::Stable => {
                 self.prepare_rebalance(sh, now, reason);
             }
         }
     }
 
     pub(super) fn prepare_rebalance(&mut self, sh: &mut Shared, now: Now, reason: &str) {
-        if self.state == GroupState::CompletingRebalance {
+        if self.state == ClassicState::CompletingRebalance {
             self.reset_assignments(sh, now, ErrorCode::RebalanceInProgress);
         }
         self.unsynced.clear();
         self.sync_ends = None;
-        let was_empty = self.state == GroupState::Empty;
-        self.set_state(GroupState::PreparingRebalance, now);
+        let was_empty = self.state == ClassicState::Empty;
+        self.set_state(ClassicState::PreparingRebalance, now);
         self.event(sh, now, format!("rebalance started: {reason}"));
         if was_empty {
             let delay = sh.settings.initial_rebalance_delay;
@@ -73,7 +73,7 @@ impl Group {
     }
 
     pub(super) fn maybe_complete_join(&mut self, sh: &mut Shared, now: Now) {
-        let gathers = self.state == GroupState::PreparingRebalance && !self.is_initial();
+        let gathers = self.state == ClassicState::PreparingRebalance && !self.is_initial();
         if gathers && self.has_all_joined() {
             self.complete_join(sh, now);
         }
@@ -137,14 +137,14 @@ impl Group {
         } else {
             self.begin_generation(sh, now);
         }
-        self.look_at_retention(sh, now, sh.settings.offsets_retention_check_interval);
+        sh.schedule_retention_check(&self.id, now);
     }
 
     fn become_empty(&mut self, sh: &mut Shared, now: Now) {
         self.protocol = None;
         self.leader = None;
         self.subscribed = self.subscriptions();
-        self.set_state(GroupState::Empty, now);
+        self.set_state(ClassicState::Empty, now);
         self.event(sh, now, "the group is empty".to_owned());
         self.store(sh, &self.to_value(None));
     }
@@ -152,7 +152,7 @@ impl Group {
     fn begin_generation(&mut self, sh: &mut Shared, now: Now) {
         self.protocol = self.select_protocol(None);
         self.subscribed = self.subscriptions();
-        self.set_state(GroupState::CompletingRebalance, now);
+        self.set_state(ClassicState::CompletingRebalance, now);
         self.event(
             sh,
             now,

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_protocol::generated::group_metadata_value::MemberMetadata;
 
-use super::{Group, release};
+use super::{ClassicGroup, release};
 use crate::classic::member::timeouts;
 use crate::request::Protocol;
 
-impl Group {
+impl ClassicGroup {
     /// Takes over what the log says of a member. The caller charges what it holds then.
     pub(super) fn renew(&mut self, record: &MemberMetadata) {
         self.renew_protocols(record);

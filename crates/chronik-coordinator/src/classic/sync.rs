@@ -7,14 +7,14 @@ use chronik_protocol::generated::{HeartbeatResponse, SyncGroupResponse};
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::join::park;
-use super::{Group, GroupState, answer_sync, sync_error};
+use super::{ClassicGroup, ClassicState, answer_sync, sync_error};
 use crate::deadlines::Kind;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::{Heartbeat, SyncGroup};
 use crate::shared::Shared;
 use crate::{AppendFailed, Now};
 
-impl Group {
+impl ClassicGroup {
     /// A member syncs. True if it is the leader, whose assignment has to be stored first; the
     /// record is gathered.
     pub(crate) fn sync(
@@ -26,13 +26,13 @@ impl Group {
     ) -> bool {
         let refused = match self.check_sync(sync) {
             Ok(()) => match self.state {
-                GroupState::CompletingRebalance => return self.park_sync(sh, sync, ticket),
-                GroupState::Stable => {
+                ClassicState::CompletingRebalance => return self.park_sync(sh, sync, ticket),
+                ClassicState::Stable => {
                     self.answer_stable(sh, now, sync, ticket);
                     return false;
                 }
-                GroupState::Empty => ErrorCode::UnknownMemberId,
-                GroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,
+                ClassicState::Empty => ErrorCode::UnknownMemberId,
+                ClassicState::PreparingRebalance => ErrorCode::RebalanceInProgress,
             },
             Err(error) => error,
         };
@@ -178,13 +178,13 @@ impl Group {
             .and_then(|()| self.check_generation(heartbeat.generation));
         let error = match (answer, self.state) {
             (Err(error), _) => error,
-            (Ok(()), GroupState::Empty) => ErrorCode::UnknownMemberId,
-            (Ok(()), GroupState::PreparingRebalance) => {
+            (Ok(()), ClassicState::Empty) => ErrorCode::UnknownMemberId,
+            (Ok(()), ClassicState::PreparingRebalance) => {
                 self.heard_of(sh, now, &heartbeat.member);
                 ErrorCode::RebalanceInProgress
             }
             // Between its JoinGroup and the end of its SyncGroup a member is in the generation.
-            (Ok(()), GroupState::CompletingRebalance | GroupState::Stable) => {
+            (Ok(()), ClassicState::CompletingRebalance | ClassicState::Stable) => {
                 self.heard_of(sh, now, &heartbeat.member);
                 ErrorCode::None
             }

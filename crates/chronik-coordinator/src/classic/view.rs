@@ -1,21 +1,22 @@
 //! What others may know of a group, and whether they may commit to it or delete it.
 
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use chronik_protocol::generated::list_groups_response::ListedGroup;
 use chronik_types::ErrorCode;
 use chronik_variants::BrokenVariant;
 
-use super::{GROUP_TYPE, Group, GroupEvent, GroupState};
+use super::member::Member;
+use super::{ClassicGroup, ClassicState, GROUP_TYPE};
 use crate::Now;
+use crate::group::GroupState;
 use crate::request::OffsetCommit;
 use crate::shard::{GroupView, MemberView};
 use crate::shared::Shared;
 
-impl Group {
+impl ClassicGroup {
     /// Metadata and assignments are shown of a stable group only.
     pub(crate) fn describe(&self) -> DescribedGroup {
         let protocol = self.protocol.clone().unwrap_or_default();
-        let is_stable = self.state == GroupState::Stable;
+        let is_stable = self.state == ClassicState::Stable;
         let members = self.members.values().map(|member| {
             let mut described = DescribedGroupMember {
                 member_id: member.id.clone(),
@@ -32,7 +33,7 @@ impl Group {
         });
         DescribedGroup {
             group_id: self.id.clone(),
-            group_state: self.state.as_str().into(),
+            group_state: GroupState::from(self.state).as_str().into(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             members: members.collect(),
             protocol_data: if is_stable {
@@ -44,49 +45,32 @@ impl Group {
         }
     }
 
-    pub(crate) fn list(&self) -> ListedGroup {
-        ListedGroup {
-            group_id: self.id.clone(),
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            group_state: self.state.as_str().into(),
-            group_type: GROUP_TYPE.into(),
-        }
-    }
-
-    /// With so many committed offsets at most: there may be a million.
-    pub(crate) fn view(&self, offsets_max: usize) -> GroupView {
+    /// The group without its offsets and events.
+    pub(crate) fn view(&self) -> GroupView {
         let members = self.members.values().map(|member| MemberView {
             id: member.id.clone(),
             instance: member.instance.clone(),
             client: member.client.clone(),
             assignment: member.assignment.clone(),
         });
-        let offsets = self.offsets.iter().take(offsets_max);
-        let offsets = offsets.map(|(topic, partition, committed)| {
-            let topic = topic.to_owned();
-            (topic, partition, committed)
-        });
         GroupView {
             id: self.id.clone(),
-            state: self.state,
+            group_type: GROUP_TYPE,
+            state: self.state.into(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             members: members.collect(),
             pending_members: self.pending.len(),
-            offsets: offsets.collect(),
-            offsets_left_out: self.offsets.len().saturating_sub(offsets_max),
-            events: self.events.iter().cloned().collect(),
+            offsets: Vec::new(),
+            offsets_left_out: 0,
+            events: Vec::new(),
         }
     }
 
-    pub(crate) fn members(&self) -> usize {
-        self.members.len()
-    }
-
-    pub(crate) fn events(&self) -> impl Iterator<Item = &GroupEvent> {
-        self.events.iter()
+    pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
+        self.members.values()
     }
 
     /// Whether the commit is of a member of the generation, or of somebody outside where there
@@ -97,13 +81,13 @@ impl Group {
         now: Now,
         commit: &OffsetCommit,
     ) -> Result<(), ErrorCode> {
-        if commit.generation.is_none() && self.state == GroupState::Empty {
+        if commit.generation.is_none() && self.state == ClassicState::Empty {
             return Ok(());
         }
         self.check_committer(commit)?;
         match self.state {
-            GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
-            GroupState::Empty | GroupState::PreparingRebalance | GroupState::Stable => {
+            ClassicState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
+            ClassicState::Empty | ClassicState::PreparingRebalance | ClassicState::Stable => {
                 self.heard_of(sh, now, commit.member.as_deref().unwrap_or_default());
                 Ok(())
             }
@@ -117,7 +101,7 @@ impl Group {
         commit: &OffsetCommit,
     ) -> Result<(), ErrorCode> {
         let is_anonymous = commit.member.is_none() && commit.instance.is_none();
-        if commit.generation.is_none() && (is_anonymous || self.state == GroupState::Empty) {
+        if commit.generation.is_none() && (is_anonymous || self.state == ClassicState::Empty) {
             return Ok(());
         }
         self.check_committer(commit)
@@ -135,10 +119,10 @@ impl Group {
     /// Whether single offsets may be deleted: of consumers also while they run.
     pub(crate) fn check_offset_delete(&self) -> Result<(), ErrorCode> {
         match self.state {
-            GroupState::Empty => Ok(()),
-            GroupState::PreparingRebalance
-            | GroupState::CompletingRebalance
-            | GroupState::Stable => {
+            ClassicState::Empty => Ok(()),
+            ClassicState::PreparingRebalance
+            | ClassicState::CompletingRebalance
+            | ClassicState::Stable => {
                 if self.is_of_consumers() {
                     Ok(())
                 } else {

@@ -8,12 +8,13 @@ use chronik_protocol::generated::describe_groups_response::DescribedGroup;
 use chronik_types::{CollectBTree, ErrorCode, PartitionId, TopicId};
 
 use super::{Expunge, GroupShard};
-use crate::classic::{GROUP_TYPE, Group, GroupState, TOMBSTONES_MAX};
 use crate::decision::{AppendFailed, Step};
+use crate::group::{Group, GroupKind, GroupState, TOMBSTONES_MAX};
 use crate::pending_offsets::OffsetKey;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::ListGroups;
 use crate::{Now, encoding, offsets};
+use crate::{classic, consumer};
 
 impl GroupShard {
     /// Offsets of topics that are not `known` go, if they tell the topic's id: those of a topic
@@ -108,15 +109,17 @@ impl GroupShard {
         // Each id once: a group that is named a million times would be copied as often.
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| seen.insert(*id));
-        let groups = ids.map(|id| match self.groups.get(id) {
-            Some(group) => group.describe(),
-            None => DescribedGroup {
-                group_id: id.clone(),
-                error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(format!("Group {id} not found.").into()),
-                group_state: "Dead".into(),
-                ..DescribedGroup::default()
-            },
+        let not_found = |id: &Str, why: &str| DescribedGroup {
+            group_id: id.clone(),
+            error_code: ErrorCode::GroupIdNotFound.code(),
+            error_message: Some(format!("Group {id} {why}.").into()),
+            group_state: "Dead".into(),
+            ..DescribedGroup::default()
+        };
+        let groups = ids.map(|id| match self.groups.get(id).map(|group| &group.kind) {
+            Some(GroupKind::Classic(group)) => group.describe(),
+            Some(GroupKind::Consumer(_)) => not_found(id, "is not a classic group"),
+            None => not_found(id, "not found"),
         });
         let reply = Reply::DescribeGroups(groups.collect());
         self.shared.answer(ticket, reply, After::AfterAppended);
@@ -129,14 +132,15 @@ impl GroupShard {
         };
         // The filters are gone through once, not for each group.
         let states = GroupState::ALL.into_iter();
-        let states: BTreeSet<_> = match lets(&filter.types, GROUP_TYPE) {
-            true => states
-                .filter(|s| lets(&filter.states, s.as_str()))
-                .collect(),
-            false => BTreeSet::new(),
-        };
-        let groups = self.groups.values();
-        let groups = groups.filter(|group| states.contains(&group.state));
+        let states: Vec<_> = states
+            .filter(|s| lets(&filter.states, s.as_str()))
+            .collect();
+        let types = [classic::GROUP_TYPE, consumer::GROUP_TYPE].into_iter();
+        let types: Vec<_> = types.filter(|name| lets(&filter.types, name)).collect();
+        let groups = self
+            .groups
+            .values()
+            .filter(|group| types.contains(&group.group_type()) && states.contains(&group.state()));
         let reply = Reply::ListGroups(groups.map(Group::list).collect());
         self.shared.answer(ticket, reply, After::AfterAppended);
         Step::Nothing
@@ -159,7 +163,7 @@ impl GroupShard {
         let Some(group) = self.groups.get(id) else {
             return ErrorCode::GroupIdNotFound;
         };
-        if group.state != GroupState::Empty {
+        if group.state() != GroupState::Empty {
             return ErrorCode::NonEmptyGroup;
         }
         let pending = self.shared.pending_offsets.keys_of(id);
@@ -179,7 +183,9 @@ impl GroupShard {
             let key = offsets::key(id, topic, partition);
             self.shared.record(encoding::offset_tombstone(&key));
         }
-        self.shared.record(group.tombstone());
+        for tombstone in group.tombstones() {
+            self.shared.record(tombstone);
+        }
         ErrorCode::None
     }
 

@@ -20,8 +20,8 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 use super::GroupShard;
-use crate::classic::group_weight;
 use crate::decision::{AppendFailed, Step};
+use crate::group::group_weight;
 use crate::offsets::{self, Committed, GroupOffsets};
 use crate::pending_offsets::pending_weight;
 use crate::reply::{After, Reply, Ticket};
@@ -109,8 +109,7 @@ impl GroupShard {
         }
         let has_room = self.groups.len() < settings.groups_max;
         match self.groups.get_mut(&commit.group) {
-            Some(group) if is_transactional => group.check_transactional_commit(commit),
-            Some(group) => group.check_commit(&mut self.shared, now, commit),
+            Some(group) => group.check_commit(&mut self.shared, now, commit, is_transactional),
             None if commit.generation.is_none() && has_room => Ok(()),
             None if commit.generation.is_none() => Err(ErrorCode::InvalidCommitOffsetSize),
             None if commit.tells_group_not_found => Err(ErrorCode::GroupIdNotFound),
@@ -174,10 +173,8 @@ impl GroupShard {
     ) {
         match appended {
             Ok(()) => {
-                let settings = &self.shared.settings;
-                let soon = settings.offsets_retention_check_interval;
-                if let Some(group) = self.groups.get_mut(group) {
-                    group.look_at_retention(&mut self.shared, now, soon);
+                if let Some(group) = self.groups.get(group) {
+                    self.shared.schedule_retention_check(&group.id, now);
                 }
             }
             Err(failed) => {
@@ -193,12 +190,13 @@ impl GroupShard {
 
     pub(super) fn fetch(&mut self, fetch: OffsetFetch, ticket: Ticket) -> Step {
         let bytes_max = self.shared.settings.answer_bytes_max;
-        let group = self.groups.get(&fetch.group).map(|group| &group.offsets);
-        let fetched = match (&fetch.topics, group) {
+        let group = self.groups.get(&fetch.group);
+        let checked = group.map_or(Ok(()), |group| group.check_fetch(&fetch));
+        let fetched = checked.and_then(|()| match (&fetch.topics, group.map(|g| &g.offsets)) {
             (None, None) => Ok(Vec::new()),
             (None, Some(offsets)) => fetch_all(offsets, bytes_max),
             (Some(topics), offsets) => fetch_topics(offsets, topics, bytes_max),
-        };
+        });
         let (mut topics, error) = match fetched {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),

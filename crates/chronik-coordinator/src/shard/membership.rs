@@ -1,14 +1,15 @@
 //! JoinGroup, SyncGroup, Heartbeat, LeaveGroup: which group, and what has to be stored first.
 
 use chronik_protocol::generated::{
-    GroupMetadataKey, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 use chronik_types::{ErrorCode, debug_check};
 
 use super::GroupShard;
 use crate::classic::member::join_weight;
-use crate::classic::{Group, group_weight, left};
+use crate::classic::{ClassicGroup, left};
 use crate::decision::{AppendFailed, Step};
+use crate::group::{Group, GroupKind, group_weight};
 use crate::reply::{After, Reply, Ticket};
 use crate::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 use crate::{Now, encoding};
@@ -22,18 +23,29 @@ impl GroupShard {
             self.refuse_join(&join, ticket, error);
             return Step::Nothing;
         }
-        match self.groups.get_mut(&join.group) {
-            Some(group) => {
+        let tombstones = match self
+            .groups
+            .get_mut(&join.group)
+            .map(|group| &mut group.kind)
+        {
+            Some(GroupKind::Classic(group)) => {
                 let replacement = group.join(&mut self.shared, now, join, ticket);
-                replacement.map_or(Step::Nothing, |r| Step::Replace(Box::new(r)))
+                return replacement.map_or(Step::Nothing, |r| Step::Replace(Box::new(r)));
             }
-            None => {
-                let (key, value): (GroupMetadataKey, _) = Group::first_record(&join.group, now);
-                let record = encoding::group(&key, Some(&value));
-                self.shared.record(record);
-                Step::Join(Box::new(join), ticket)
+            Some(GroupKind::Consumer(group)) if group.members() > 0 => {
+                return group
+                    .classic_join(&mut self.shared, now, &join, ticket)
+                    .into();
             }
+            Some(GroupKind::Consumer(group)) => group.tombstones(),
+            None => Vec::new(),
+        };
+        for tombstone in tombstones {
+            self.shared.record(tombstone);
         }
+        let (key, value) = ClassicGroup::first_record(&join.group, now);
+        self.shared.record(encoding::group(&key, Some(&value)));
+        Step::Join(Box::new(join), ticket)
     }
 
     fn check_join(&self, join: &JoinGroup) -> Result<(), ErrorCode> {
@@ -48,17 +60,18 @@ impl GroupShard {
         if join.protocol_type.len() > PROTOCOL_TYPE_BYTES_MAX {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        if self.groups.contains_key(&join.group) {
+        let group = self.groups.get(&join.group);
+        if group.is_some_and(|g| matches!(g.kind, GroupKind::Classic(_)) || g.members() > 0) {
             return Ok(());
         }
-        // The group has to be made, by somebody who can be in it.
+        // Only a request that can succeed creates a classic group.
         if join.member.is_some() {
             Err(ErrorCode::UnknownMemberId)
         } else if join.protocol_type.is_empty()
             || !(1..=PROTOCOLS_MAX).contains(&join.protocols.len())
         {
             Err(ErrorCode::InconsistentGroupProtocol)
-        } else if self.groups.len() >= settings.groups_max
+        } else if (group.is_none() && self.groups.len() >= settings.groups_max)
             || self.shared.held_bytes >= settings.held_bytes_max
             || !(self.shared.charge).fits(group_weight(&join.group) + join_weight(join))
         {
@@ -90,11 +103,10 @@ impl GroupShard {
             self.refuse_join(&join, ticket, failed.coordinator_error());
             return;
         }
-        let interval = self.shared.settings.offsets_retention_check_interval;
-        if let Some(group) = self.groups.get_mut(&join.group) {
+        if let Some(group) = self.groups.get_mut(&join.group).and_then(Group::classic) {
             let replacement = group.join(&mut self.shared, now, join, ticket);
             debug_check!(replacement.is_none(), "a new group has no static members");
-            group.look_at_retention(&mut self.shared, now, interval);
+            self.shared.schedule_retention_check(&group.id, now);
         }
     }
 
@@ -102,9 +114,17 @@ impl GroupShard {
         let error = if sync.group.is_empty() {
             ErrorCode::InvalidGroupId
         } else if let Some(group) = self.groups.get_mut(&sync.group) {
-            if group.sync(&mut self.shared, now, sync, ticket) {
-                let group = sync.group.clone();
-                return Step::Sync { group };
+            match &mut group.kind {
+                GroupKind::Classic(group) => {
+                    if group.sync(&mut self.shared, now, sync, ticket) {
+                        let group = sync.group.clone();
+                        return Step::Sync { group };
+                    }
+                }
+                GroupKind::Consumer(group) => {
+                    let reply = Reply::SyncGroup(group.classic_sync(&mut self.shared, now, sync));
+                    self.shared.answer(ticket, reply, After::AfterAppended);
+                }
             }
             return Step::Nothing;
         } else {
@@ -123,10 +143,17 @@ impl GroupShard {
             error_code: error.code(),
             ..HeartbeatResponse::default()
         };
-        let reply = match self.groups.get_mut(&heartbeat.group) {
+        let reply = match self
+            .groups
+            .get_mut(&heartbeat.group)
+            .map(|group| &mut group.kind)
+        {
             _ if heartbeat.group.is_empty() => error(ErrorCode::InvalidGroupId),
             None => error(ErrorCode::UnknownMemberId),
-            Some(group) => group.heartbeat(&mut self.shared, now, heartbeat),
+            Some(GroupKind::Classic(group)) => group.heartbeat(&mut self.shared, now, heartbeat),
+            Some(GroupKind::Consumer(group)) => {
+                error(group.classic_heartbeat(&mut self.shared, now, heartbeat))
+            }
         };
         let reply = Reply::Heartbeat(reply);
         self.shared.answer(ticket, reply, After::Now);
@@ -134,7 +161,11 @@ impl GroupShard {
     }
 
     pub(super) fn leave(&mut self, now: Now, leave: &LeaveGroup, ticket: Ticket) -> Step {
-        let reply = match self.groups.get_mut(&leave.group) {
+        let reply = match self
+            .groups
+            .get_mut(&leave.group)
+            .map(|group| &mut group.kind)
+        {
             _ if leave.group.is_empty() => LeaveGroupResponse {
                 error_code: ErrorCode::InvalidGroupId.code(),
                 ..LeaveGroupResponse::default()
@@ -148,7 +179,12 @@ impl GroupShard {
                     ..LeaveGroupResponse::default()
                 }
             }
-            Some(group) => group.leave(&mut self.shared, now, leave),
+            Some(GroupKind::Classic(group)) => group.leave(&mut self.shared, now, leave),
+            Some(GroupKind::Consumer(group)) => {
+                return group
+                    .classic_leave(&mut self.shared, now, leave, ticket)
+                    .into();
+            }
         };
         let reply = Reply::LeaveGroup(reply);
         self.shared.answer(ticket, reply, After::Now);

@@ -1,14 +1,15 @@
 //! A shard with a log of its own and a clock that the test moves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_coordinator::{
-    After, Answer, AppendFailed, BatchKind, Client, CommitPartition, CommitTopic, CoordinatorShard,
-    Decision, FetchTopic, FollowUp, GroupShard, GroupView, Heartbeat, JoinGroup, LeaveGroup,
-    Leaver, Now, OffsetCommit, OffsetFetch, Protocol, Record, Reply, Request, Settings, SyncGroup,
-    Ticket, TxnOffsetCommit,
+    After, Answer, AppendFailed, BatchKind, Client, ClusterMetadata, CommitPartition, CommitTopic,
+    CoordinatorShard, Decision, FetchTopic, FollowUp, GroupShard, GroupView, Heartbeat, JoinGroup,
+    LeaveGroup, Leaver, Now, OffsetCommit, OffsetFetch, Protocol, Record, Reply, Request, Settings,
+    SyncGroup, Ticket, TxnOffsetCommit,
 };
 use chronik_protocol::generated::{
     JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, SyncGroupResponse,
@@ -24,6 +25,8 @@ const WALL_START: i64 = 1_700_000_000_000;
 
 pub(crate) struct Bench {
     pub(crate) shard: GroupShard,
+    /// The metadata that a new coordinator gets.
+    pub(crate) cluster: Option<Arc<dyn ClusterMetadata>>,
     settings: Settings,
     now_ms: u64,
     /// How far the wall clock has jumped ahead.
@@ -124,6 +127,7 @@ impl Bench {
         Self {
             shard: GroupShard::new(settings.clone()),
             settings,
+            cluster: None,
             now_ms: 1_000,
             wall_jump: Duration::ZERO,
             is_expiry_suspended: false,
@@ -219,6 +223,9 @@ impl Bench {
         self.replay(&mut next, 0..self.log.len());
         self.shard = next;
         self.shard.loaded(self.now());
+        if let Some(cluster) = self.cluster.clone() {
+            self.shard.metadata_changed(self.now(), cluster);
+        }
         self.shard.check_invariants();
     }
 
@@ -459,6 +466,7 @@ impl Bench {
         require_stable: bool,
     ) -> Vec<Result<i64, ErrorCode>> {
         let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
+            member: None,
             group: group.into(),
             topics: None,
             require_stable,
@@ -478,6 +486,7 @@ impl Bench {
     /// A committed offset as OffsetFetch says it.
     pub(crate) fn fetch(&mut self, topic: &str, partition: i32) -> i64 {
         let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
+            member: None,
             group: "g".into(),
             topics: Some(vec![FetchTopic {
                 name: topic.into(),

@@ -1,6 +1,7 @@
 //! The coordinators from outside: requests, time and a log in, answers out.
 
 mod bench;
+mod consumer;
 mod joining;
 mod leaving;
 mod loading;

@@ -27,6 +27,7 @@ fn fetch(
     topics: Option<Vec<FetchTopic>>,
 ) -> OffsetFetchResponseGroup {
     let ticket = bench.ask(Request::OffsetFetch(OffsetFetch {
+        member: None,
         group: group.into(),
         topics,
         require_stable: false,

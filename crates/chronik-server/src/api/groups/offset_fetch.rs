@@ -4,7 +4,7 @@
 //! committed: the answer waits for commits under way. With `require_stable`, an offset that an open
 //! transaction may replace is UNSTABLE_OFFSET_COMMIT.
 //! Version notes: v2 all topics and an error of the whole; v5 leader epochs; v7 require stable;
-//! v8 many groups (KIP-709); v10 topic ids.
+//! v8 many groups (KIP-709); v9 member epochs; v10 topic ids.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -112,6 +112,7 @@ async fn fetch(
     });
     let request = Request::OffsetFetch(Fetch {
         group: asked.group_id.clone(),
+        member: member(&asked),
         topics,
         require_stable,
     });
@@ -134,6 +135,12 @@ async fn fetch(
         return refused(context, asked, code);
     }
     response
+}
+
+/// Admin clients send neither a member id nor an epoch.
+fn member(asked: &OffsetFetchRequestGroup) -> Option<(Str, i32)> {
+    let id = asked.member_id.clone().unwrap_or_default();
+    (!id.is_empty() || asked.member_epoch >= 0).then_some((id, asked.member_epoch))
 }
 
 fn numbers(indexes: &[i32]) -> Vec<PartitionId> {

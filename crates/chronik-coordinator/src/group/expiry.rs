@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use chronik_protocol::EncodeError;
-use chronik_protocol::generated::GroupMetadataKey;
 use chronik_types::{PartitionId, Timestamp};
 
-use super::{Group, GroupState};
+use super::{Group, GroupKind, GroupState};
+use crate::classic::{ClassicGroup, ClassicState};
 use crate::deadlines::Kind;
 use crate::encoding::Record;
 use crate::offsets::{self, Committed};
@@ -27,32 +27,18 @@ enum Base {
     /// From when the group became empty; where that is unknown, from the commit.
     Empty(Option<Timestamp>),
     Commit,
+    /// From the commit or this time, whichever is later.
+    CommitOr(Timestamp),
     /// While members come and go, or where subscriptions cannot be read, nothing expires.
     Never,
 }
 
 impl Group {
-    /// Looks at retention `within` this time at the latest.
-    pub(crate) fn look_at_retention(&mut self, sh: &mut Shared, now: Now, within: Duration) {
-        let at = now.instant + within;
-        let at = self.expiry_at.map_or(at, |earlier| earlier.min(at));
-        self.expiry_at = Some(at);
-        sh.arm(&self.id, Kind::Expiry, at);
-    }
-
-    /// Gathers tombstones of what has expired.
-    pub(crate) fn expiry_is_due(&mut self, sh: &mut Shared, now: Now) {
-        match self.expiry_at {
-            None => return,
-            Some(at) if at > now.instant => {
-                sh.arm(&self.id, Kind::Expiry, at);
-                return;
-            }
-            Some(_) => self.expiry_at = None,
-        }
+    /// Gathers the tombstones of expired offsets, and of the group once nothing is left of it.
+    pub(crate) fn expiry_is_due(&self, sh: &mut Shared, now: Now) {
         let interval = sh.settings.offsets_retention_check_interval;
         if now.is_expiry_suspended {
-            return self.look_at_retention(sh, now, interval);
+            return sh.arm(&self.id, Kind::Expiry, now.instant + interval);
         }
         let expired = self.expired(sh, now);
         let all = expired.len() == self.offsets.len() && !sh.pending_offsets.has_group(&self.id);
@@ -67,36 +53,27 @@ impl Group {
         if some < expired.len() {
             // With room for not even one there is no use in trying at once.
             let wait = if some > 0 { Duration::ZERO } else { interval };
-            self.look_at_retention(sh, now, wait);
+            sh.arm(&self.id, Kind::Expiry, now.instant + wait);
             return;
         }
-        let is_idle = self.state == GroupState::Empty && self.pending.is_empty();
-        if all && is_idle {
-            if self.stored && !sh.record_if_it_fits(self.tombstone()) {
+        if all && self.is_idle() {
+            let mut tombstones = self.tombstones().into_iter();
+            if self.is_stored() && !tombstones.all(|record| sh.record_if_it_fits(record)) {
                 let wait = if some > 0 { Duration::ZERO } else { interval };
-                self.look_at_retention(sh, now, wait);
+                sh.arm(&self.id, Kind::Expiry, now.instant + wait);
             }
-        } else if !all || self.state == GroupState::Empty {
-            self.look_at_retention(sh, now, interval);
+        } else if !all || self.state() == GroupState::Empty {
+            sh.arm(&self.id, Kind::Expiry, now.instant + interval);
         }
     }
 
     /// The record that keeps a group until the next retention check although its offsets are deleted,
     /// as in Kafka. `None` if the group stays without it.
     pub(crate) fn keeping_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
-        let is_idle = self.state == GroupState::Empty && self.pending.is_empty();
-        (is_idle && !self.stored).then(|| {
-            let (key, value) = Self::first_record(&self.id, now);
+        (self.is_idle() && !self.is_stored()).then(|| {
+            let (key, value) = ClassicGroup::first_record(&self.id, now);
             encoding::group(&key, Some(&value))
         })
-    }
-
-    /// The tombstone of the group.
-    pub(crate) fn tombstone(&self) -> Result<Record, EncodeError> {
-        let key = GroupMetadataKey {
-            group: self.id.clone(),
-        };
-        encoding::group(&key, None)
     }
 
     /// The offsets that have expired.
@@ -118,15 +95,14 @@ impl Group {
     }
 
     fn base(&self) -> Base {
-        match self.state {
-            _ if self.protocol_type.is_none() => Base::Commit,
-            GroupState::Empty => Base::Empty(self.state_since),
-            GroupState::Stable if self.is_of_consumers() && self.subscribed.is_some() => {
-                Base::Commit
+        match &self.kind {
+            GroupKind::Classic(group) if group.protocol_type.is_none() => Base::Commit,
+            GroupKind::Classic(group) if group.state == ClassicState::Empty => {
+                Base::Empty(group.state_since)
             }
-            GroupState::Stable
-            | GroupState::PreparingRebalance
-            | GroupState::CompletingRebalance => Base::Never,
+            GroupKind::Classic(group) if group.has_known_subscriptions() => Base::Commit,
+            GroupKind::Classic(_) => Base::Never,
+            GroupKind::Consumer(group) => group.empty_since().map_or(Base::Commit, Base::CommitOr),
         }
     }
 }
@@ -137,6 +113,7 @@ fn expires(committed: &Committed, base: &Base, retention: Duration) -> Timestamp
     }
     let base = match base {
         Base::Empty(Some(since)) => *since,
+        Base::CommitOr(since) => committed.committed_at.max(*since),
         Base::Empty(None) | Base::Commit | Base::Never => committed.committed_at,
     };
     let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);

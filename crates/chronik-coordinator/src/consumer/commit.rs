@@ -1,0 +1,60 @@
+//! Which members of a consumer group may commit and fetch offsets.
+//!
+//! Keeps I10: a commit with an older member epoch is accepted only for partitions that the member has
+//! held without interruption since that epoch (KIP-1251).
+
+use chronik_protocol::Str;
+use chronik_types::ErrorCode;
+
+use super::ConsumerGroup;
+use crate::assignor::Partition;
+use crate::request::{CommitTopic, OffsetCommit};
+
+impl ConsumerGroup {
+    pub(crate) fn check_commit(
+        &self,
+        commit: &OffsetCommit,
+        is_transactional: bool,
+    ) -> Result<(), ErrorCode> {
+        let is_anonymous = commit.member.is_none() && commit.instance.is_none();
+        if commit.generation.is_none() && (self.members() == 0 || is_transactional && is_anonymous)
+        {
+            return Ok(());
+        }
+        let id = commit.member.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
+        self.state.check_member(id, None)?;
+        let has_generation = is_transactional || self.state.is_classic(id);
+        if !has_generation && !commit.tells_group_not_found {
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+        let current = self.state.current(id);
+        let was_held = |topic: &CommitTopic, epoch: i32| {
+            topic.partitions.iter().all(|part| {
+                let index = part.partition.get();
+                let partition = topic.topic_id.map(|topic| Partition { topic, index });
+                let since = partition.and_then(|partition| current.held_since(&partition));
+                since.is_some_and(|since| since <= epoch)
+            })
+        };
+        let is_valid = commit.generation.is_some_and(|epoch| {
+            epoch == current.epoch
+                || epoch < current.epoch && commit.topics.iter().all(|it| was_held(it, epoch))
+        });
+        match (is_valid, has_generation) {
+            (true, _) => Ok(()),
+            (false, true) => Err(ErrorCode::IllegalGeneration),
+            (false, false) => Err(ErrorCode::StaleMemberEpoch),
+        }
+    }
+
+    pub(crate) fn check_fetch(&self, id: &Str, epoch: i32) -> Result<(), ErrorCode> {
+        self.state.check_member(id, None)?;
+        if epoch == self.state.current(id).epoch {
+            Ok(())
+        } else if self.state.is_classic(id) {
+            Err(ErrorCode::IllegalGeneration)
+        } else {
+            Err(ErrorCode::StaleMemberEpoch)
+        }
+    }
+}

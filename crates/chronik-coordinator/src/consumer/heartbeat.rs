@@ -1,0 +1,239 @@
+//! ConsumerGroupHeartbeat: a member joins, changes its subscription, reconciles or leaves.
+
+use std::time::Duration;
+
+use chronik_protocol::Str;
+use chronik_protocol::generated::ConsumerGroupHeartbeatResponse as Response;
+use chronik_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use chronik_types::ErrorCode;
+
+use super::draft::Draft;
+use super::member::{Current, Member, STATIC_LEAVE_EPOCH};
+use super::request::{ConsumerHeartbeat, Refusal};
+use super::state::{Change, State};
+use super::{ConsumerGroup, Outcome, RebalanceTimer};
+use crate::Now;
+use crate::assignor::{by_topic, of_topic};
+use crate::classic::member::as_millis;
+use crate::group::Group;
+use crate::reply::{Reply, Ticket};
+use crate::request::not_empty;
+use crate::shared::Shared;
+
+/// The least time between two matches of a regular expression, when topics or ACLs have changed.
+const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// The most time between two matches; the next member to match it may have other rights.
+const MATCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
+
+impl ConsumerGroup {
+    /// Decides a heartbeat. If it is the first of this group, `replaced` is the classic group of the same id.
+    pub(crate) fn heartbeat(
+        &mut self,
+        sh: &mut Shared,
+        now: Now,
+        beat: &ConsumerHeartbeat,
+        replaced: Option<&Group>,
+        ticket: Ticket,
+    ) -> Outcome {
+        let (reply, mut outcome) = match self.pattern_to_match(sh, now, beat) {
+            Some(reply) => (reply, Outcome::default()),
+            None => {
+                let (response, outcome) = self.draft(sh, now, |draft| {
+                    if let Some(group) = replaced {
+                        draft.upgrade(group)?;
+                    }
+                    match beat.epoch {
+                        ..0 => draft.leave(beat),
+                        _ => draft.heartbeat(beat),
+                    }
+                });
+                let response = response.unwrap_or_else(Response::from);
+                (Reply::ConsumerHeartbeat(response), outcome)
+            }
+        };
+        outcome.response = Some((ticket, reply));
+        outcome
+    }
+
+    /// The request to the shell to match the member's regular expression, if that is due.
+    fn pattern_to_match(
+        &mut self,
+        sh: &Shared,
+        now: Now,
+        beat: &ConsumerHeartbeat,
+    ) -> Option<Reply> {
+        let member = self.state.members.get(&beat.member);
+        if beat.matched.is_some() || beat.epoch < 0 || (member.is_none() && !beat.is_join()) {
+            return None;
+        }
+        let pattern = beat.pattern.as_ref().or_else(|| member?.pattern.as_ref());
+        let pattern = not_empty(pattern?.clone())?;
+        let Some((stored, _)) = self.state.patterns.get_key_value(&pattern) else {
+            return Some(Reply::MatchPattern {
+                pattern,
+                is_new: true,
+            });
+        };
+        let last = self.matched.get(&pattern).copied();
+        let is_due = last.is_none_or(|(at, version)| {
+            let is_outdated = version < sh.cluster.version();
+            let interval = if is_outdated {
+                MATCH_INTERVAL_MIN
+            } else {
+                MATCH_INTERVAL_MAX
+            };
+            now.instant >= at + interval
+        });
+        is_due.then(|| {
+            // Other members of the same expression need not match it too.
+            let version = last.map_or(0, |(_, version)| version);
+            self.matched.insert(stored.clone(), (now.instant, version));
+            Reply::MatchPattern {
+                pattern,
+                is_new: false,
+            }
+        })
+    }
+}
+
+impl Draft<'_> {
+    fn heartbeat(&mut self, beat: &ConsumerHeartbeat) -> Result<Response, Refusal> {
+        let id = &beat.member;
+        let missed_response = if beat.is_join() {
+            self.admit(id, beat.instance.as_ref(), false)?;
+            false
+        } else {
+            self.check_member(id, beat.instance.as_ref())?;
+            check_epoch(self.state.current(id), beat)?;
+            beat.epoch != self.state.current(id).epoch
+        };
+        let before = self.state.members.get(id).cloned().unwrap_or_default();
+        if before.classic.is_some() {
+            self.outcome.rebalance_timer = RebalanceTimer::Stop;
+        }
+        self.update_member(id, updated(before, beat));
+        if let Some(matched) = &beat.matched {
+            self.update_pattern(matched)?;
+        }
+        self.advance_epoch();
+        self.update_target();
+        // A request of the previous epoch may be a late duplicate, whose owned partitions are outdated.
+        // It only gets the last response again, so a member is never more than one epoch behind.
+        let mut has_changed = false;
+        let owned = beat.owned.as_deref();
+        if !missed_response && let Some(next) = self.state.reconcile(&*self.sh.cluster, id, owned) {
+            has_changed = next.assigned != self.state.current(id).assigned;
+            self.outcome.rebalance_timer = match next.revoking.is_empty() {
+                true => RebalanceTimer::Stop,
+                false => RebalanceTimer::Restart,
+            };
+            self.write(Change::Current(id.clone(), Some(next)));
+        }
+        self.outcome.member = Some(id.clone());
+        let current = self.state.current(id);
+        let sends_assignment = beat.is_full() || missed_response || has_changed;
+        let timing = self.sh.cluster.consumer_timing(&self.outcome.group);
+        Ok(Response {
+            member_id: Some(id.clone()),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: as_millis(timing.heartbeat_interval),
+            assignment: sends_assignment.then(|| assignment(current)),
+            ..Response::default()
+        })
+    }
+
+    fn leave(&mut self, beat: &ConsumerHeartbeat) -> Result<Response, Refusal> {
+        let id = &beat.member;
+        self.check_member(id, beat.instance.as_ref())?;
+        if beat.epoch == STATIC_LEAVE_EPOCH {
+            let current = self.state.current(id).released(STATIC_LEAVE_EPOCH);
+            self.write(Change::Current(id.clone(), Some(current)));
+            self.outcome.member = Some(id.clone());
+            self.outcome.rebalance_timer = RebalanceTimer::Stop;
+            let event =
+                format!("static member {id} left, and keeps its partitions for its session");
+            self.outcome.events.push(event);
+        } else {
+            self.remove_member(id, "left");
+            self.advance_epoch();
+        }
+        Ok(Response {
+            member_id: Some(id.clone()),
+            member_epoch: beat.epoch,
+            ..Response::default()
+        })
+    }
+
+    fn check_member(&self, id: &Str, instance: Option<&Str>) -> Result<(), Refusal> {
+        self.state.check_member(id, instance).map_err(|code| {
+            let group = &self.outcome.group;
+            let message = match code {
+                ErrorCode::FencedInstanceId => {
+                    format!("Static member {id} was fenced by another member with its instance id.")
+                }
+                _ => format!("Member {id} is not a member of group {group}."),
+            };
+            Refusal::new(code, message)
+        })
+    }
+}
+
+impl State {
+    /// Checks that a member is in the group, and that it still has its instance.
+    pub(super) fn check_member(&self, id: &Str, instance: Option<&Str>) -> Result<(), ErrorCode> {
+        match instance.map(|instance| self.static_member(instance)) {
+            Some(Some(owner)) if owner != id => Err(ErrorCode::FencedInstanceId),
+            Some(Some(_)) | None if self.members.contains_key(id) => Ok(()),
+            _ => Err(ErrorCode::UnknownMemberId),
+        }
+    }
+}
+
+fn check_epoch(current: &Current, beat: &ConsumerHeartbeat) -> Result<(), Refusal> {
+    let owns_subset = || {
+        beat.owned.as_ref().is_some_and(|owned| {
+            let mut owned = (owned.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
+            owned.all(|partition| current.assigned.contains_key(&partition))
+        })
+    };
+    let (sent, known) = (beat.epoch, current.epoch);
+    if sent == known || (sent < known && sent == current.previous_epoch && owns_subset()) {
+        return Ok(());
+    }
+    let relation = if sent > known { "greater" } else { "smaller" };
+    let message = format!(
+        "The consumer group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
+    );
+    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+}
+
+fn updated(mut member: Member, beat: &ConsumerHeartbeat) -> Member {
+    if beat.is_join() {
+        // A join is complete, so a restarted instance does not inherit its old subscription.
+        member = Member {
+            instance: member.instance,
+            ..Member::default()
+        };
+    }
+    Member {
+        instance: beat.instance.clone().or(member.instance),
+        rack: beat.rack.clone().or(member.rack),
+        client: beat.client.clone(),
+        topics: beat.topics.clone().unwrap_or(member.topics),
+        pattern: beat.pattern.clone().map_or(member.pattern, not_empty),
+        rebalance_timeout: beat.rebalance_timeout.unwrap_or(member.rebalance_timeout),
+        assignor: beat.assignor.clone().or(member.assignor),
+        classic: None,
+    }
+}
+
+fn assignment(current: &Current) -> Assignment {
+    let topics = by_topic(current.assigned.keys()).into_iter();
+    let topics = topics.map(|(topic, partitions)| TopicPartitions {
+        topic_id: topic.get(),
+        partitions,
+    });
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
+}

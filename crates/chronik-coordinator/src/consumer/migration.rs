@@ -1,0 +1,210 @@
+//! Online migration between the classic and the consumer protocol. Each conversion is one batch.
+//!
+//! The first ConsumerGroupHeartbeat upgrades a classic group. A consumer group that has only classic
+//! members is downgraded once they all have the same epoch, which becomes the generation. Members
+//! keep their partitions through both (I10).
+
+use chronik_protocol::generated::group_metadata_value::MemberMetadata;
+use chronik_protocol::generated::{GroupMetadataKey, GroupMetadataValue};
+use chronik_protocol::{Limits, Str, decode_assignment};
+use chronik_types::{CollectBTree, ErrorCode, Timestamp, TopicId};
+
+use super::classic_members::{owned_partitions, subscriber};
+use super::draft::Draft;
+use super::member::{ClassicMember, Current, Held, Member};
+use super::request::Refusal;
+use super::state::{Change, GroupEpoch, TargetEpoch};
+use super::{ConsumerGroup, Outcome};
+use crate::assignor::{Partitions, of_topic};
+use crate::classic::member::{self as classic, as_millis};
+use crate::classic::{CONSUMER, ClassicGroup, subscription};
+use crate::deadlines::Kind;
+use crate::group::{Group, GroupKind};
+use crate::shared::Shared;
+use crate::{Now, encoding};
+
+impl Draft<'_> {
+    /// Replaces a classic group with this one, which is new.
+    pub(super) fn upgrade(&mut self, group: &Group) -> Result<(), Refusal> {
+        if group.is_stored() {
+            for tombstone in group.tombstones() {
+                self.sh.record(tombstone);
+            }
+        }
+        if let GroupKind::Classic(classic) = &group.kind
+            && classic.members().len() > 0
+        {
+            self.import(classic).map_err(|why| {
+                let id = &group.id;
+                let message =
+                    format!("Cannot upgrade classic group {id} to consumer group because {why}.");
+                Refusal::new(ErrorCode::GroupIdNotFound, message)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn import(&mut self, group: &ClassicGroup) -> Result<(), &'static str> {
+        if !self.sh.settings.may_upgrade {
+            return Err("online upgrade is disabled");
+        }
+        if !group.is_of_consumers() {
+            return Err("the group does not use the consumer embedded protocol");
+        }
+        if group.members().len() > self.sh.settings.consumer_group_size_max {
+            return Err("the group size exceeds the consumer group maximum size");
+        }
+        let (epoch, at) = (group.generation.max(1), Timestamp::from_millis(0));
+        self.write(Change::GroupEpoch(Some(GroupEpoch {
+            epoch,
+            topics_hash: 0,
+        })));
+        self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
+        let (mut taken, mut members) = (Partitions::new(), Vec::new());
+        for member in group.members() {
+            let (imported, owned) = self.import_member(group, member)?;
+            self.write(Change::Member(member.id.clone(), Some(Box::new(imported))));
+            let assigned = take(&mut taken, &self.import_assignment(member)?, epoch);
+            members.push((&member.id, assigned, owned));
+        }
+        for (id, assigned, owned) in members {
+            let target = assigned.keys().copied().collect_btree();
+            let current = Current {
+                epoch,
+                previous_epoch: epoch,
+                is_waiting: false,
+                assigned,
+                // During a rebalance, a cooperative consumer owns partitions that no assignment lists.
+                revoking: take(&mut taken, &owned, epoch),
+            };
+            self.write(Change::Target(id.clone(), Some(target)));
+            self.write(Change::Current(id.clone(), Some(current)));
+        }
+        if self.sh.unwritable {
+            return Err("its members do not fit into one batch of __consumer_offsets");
+        }
+        self.outcome.is_conversion = true;
+        self.needs_rebalance(|| "the group was converted to the consumer protocol".to_owned());
+        Ok(())
+    }
+
+    /// The member, and the partitions that it owned when it last joined.
+    fn import_member(
+        &self,
+        group: &ClassicGroup,
+        member: &classic::Member,
+    ) -> Result<(Member, ByTopic), &'static str> {
+        let mut protocols = member.protocols.iter();
+        let chosen = protocols.find(|it| Some(&it.name) == group.protocol.as_ref());
+        let chosen = chosen.or_else(|| member.protocols.first());
+        let subscribed = chosen.and_then(|protocol| subscription(protocol.metadata.clone()));
+        let (_, subscribed) = subscribed.ok_or(MALFORMED)?;
+        let owned = owned_partitions(&*self.sh.cluster, &subscribed);
+        let member = Member {
+            instance: member.instance.clone(),
+            client: member.client.clone(),
+            rebalance_timeout: member.rebalance_timeout,
+            classic: Some(ClassicMember {
+                session_timeout: member.session_timeout,
+                protocols: member.protocols.clone(),
+            }),
+            ..subscriber(subscribed)
+        };
+        Ok((member, owned))
+    }
+
+    fn import_assignment(&self, member: &classic::Member) -> Result<ByTopic, &'static str> {
+        let assignment = decode_assignment(&member.assignment, Limits::default());
+        let assignment = assignment.map_err(|_| MALFORMED)?;
+        if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+            return Err("an unsupported custom assignor is in use: an assignment has user data");
+        }
+        let topics = assignment.assigned_partitions.into_iter();
+        let cluster = &self.sh.cluster;
+        let topics = topics.filter_map(|it| Some((cluster.topic(&it.topic)?.0, it.partitions)));
+        Ok(topics.collect())
+    }
+}
+
+const MALFORMED: &str = "the embedded consumer protocol is malformed";
+
+type ByTopic = Vec<(TopicId, Vec<i32>)>;
+
+/// Takes the partitions that no earlier member has taken.
+fn take(taken: &mut Partitions, topics: &ByTopic, epoch: i32) -> Held {
+    let partitions = (topics.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
+    let free = partitions.filter(|partition| taken.insert(*partition));
+    free.map(|partition| (partition, epoch)).collect_btree()
+}
+
+impl ConsumerGroup {
+    pub(super) fn schedule_downgrade(&self, sh: &mut Shared, now: Now) {
+        if self.downgrade_generation(sh).is_some() {
+            sh.arm(&self.id, Kind::Downgrade, now.instant);
+        }
+    }
+
+    /// The generation of the classic group, if the group can become one now.
+    fn downgrade_generation(&self, sh: &Shared) -> Option<i32> {
+        if !sh.settings.may_downgrade
+            || !self.state.has_only_classic_members()
+            || self.members() > sh.settings.group_size_max
+        {
+            return None;
+        }
+        // A member with another generation could not commit before it revokes its partitions.
+        let mut epochs = (self.state.members.keys()).map(|id| self.state.current(id).epoch);
+        let first = epochs.next()?;
+        (first >= 0 && epochs.all(|epoch| epoch == first)).then_some(first)
+    }
+
+    /// Gathers the records that make this a classic group.
+    pub(super) fn downgrade(&self, sh: &mut Shared, now: Now) -> Option<Outcome> {
+        let generation = self.downgrade_generation(sh)?;
+        let first = self.state.members.values().next()?.classic.as_ref()?;
+        let protocol = self.state.common_protocol(&first.protocols)?;
+        let members = self.state.members.iter();
+        let members = members.map(|(id, member)| self.export(sh, id, member, protocol));
+        let value = GroupMetadataValue {
+            protocol_type: CONSUMER.into(),
+            generation,
+            protocol: Some(protocol.clone()),
+            // A group without a leader rebalances, also if another coordinator loads it first.
+            leader: None,
+            current_state_timestamp: now.wall.as_millis(),
+            members: members.collect::<Option<_>>()?,
+        };
+        for tombstone in self.tombstones() {
+            sh.record(tombstone);
+        }
+        let group = self.id.clone();
+        sh.record(encoding::group(&GroupMetadataKey { group }, Some(&value)));
+        Some(Outcome {
+            group: self.id.clone(),
+            is_conversion: true,
+            events: vec!["the group was converted to the classic protocol".to_owned()],
+            retry: Some(Kind::Downgrade),
+            ..Outcome::default()
+        })
+    }
+
+    fn export(
+        &self,
+        sh: &Shared,
+        id: &Str,
+        member: &Member,
+        protocol: &Str,
+    ) -> Option<MemberMetadata> {
+        let classic = member.classic.as_ref()?;
+        Some(MemberMetadata {
+            member_id: id.clone(),
+            group_instance_id: member.instance.clone(),
+            client_id: member.client.id.clone(),
+            client_host: member.client.host.clone(),
+            rebalance_timeout: as_millis(member.rebalance_timeout),
+            session_timeout: as_millis(classic.session_timeout),
+            subscription: classic.protocol(protocol)?.metadata.clone(),
+            assignment: self.state.encode_assignment(&*sh.cluster, id),
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! ConsumerGroupHeartbeat without the sentinels of the wire, and the checks that need no group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_protocol::Str;
+use chronik_protocol::generated::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use chronik_types::{ErrorCode, TopicId, Uuid};
+
+use super::member::{STATIC_LEAVE_EPOCH, topic_list};
+use crate::request::{Client, millis};
+
+/// The longest member, instance or rack id, in bytes. Ids are part of keys and of timers.
+const ID_BYTES_MAX: usize = 1024;
+
+/// ConsumerGroupHeartbeat v0-1. A field that is `None` has not changed since the last heartbeat.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConsumerHeartbeat {
+    pub(crate) group: Str,
+    pub(super) member: Str,
+    /// 0 joins, -1 leaves, and -2 leaves until the instance comes back.
+    pub(super) epoch: i32,
+    pub(super) instance: Option<Str>,
+    pub(super) rack: Option<Str>,
+    pub(super) client: Client,
+    pub(super) rebalance_timeout: Option<Duration>,
+    pub(super) topics: Option<Arc<[Str]>>,
+    /// An empty one ends the subscription by regular expression.
+    pub(super) pattern: Option<Str>,
+    pub(crate) assignor: Option<Str>,
+    pub(super) owned: Option<Vec<(TopicId, Vec<i32>)>>,
+    /// The shell's response to [`crate::Reply::MatchPattern`].
+    pub matched: Option<PatternMatch>,
+}
+
+/// The result of matching a member's regular expression.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PatternMatch {
+    /// The regular expression.
+    pub pattern: Str,
+    /// The version of the metadata whose topics were matched.
+    pub metadata_version: u64,
+    /// The matching topics that the member may describe. `None` keeps the earlier result.
+    pub topics: Option<Vec<Str>>,
+}
+
+/// The error of a request to a consumer group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// Its code.
+    pub code: ErrorCode,
+    /// Its cause.
+    pub message: String,
+}
+
+impl Refusal {
+    /// An error with a message.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { code, message }
+    }
+}
+
+impl From<Refusal> for ConsumerGroupHeartbeatResponse {
+    fn from(refusal: Refusal) -> Self {
+        // A message may quote ids, and must fit into a string of the protocol.
+        let message = crate::classic::member::truncated(&refusal.message, 4096);
+        Self {
+            error_code: refusal.code.code(),
+            error_message: Some(message.into()),
+            ..Self::default()
+        }
+    }
+}
+
+impl ConsumerHeartbeat {
+    /// Validates a request. `new_member` is random, for a member that joins without an id (v0).
+    pub fn from_wire(
+        request: ConsumerGroupHeartbeatRequest,
+        version: i16,
+        client: Client,
+        new_member: Uuid,
+    ) -> Result<Self, Refusal> {
+        validate(&request, version).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))?;
+        let owned = request.topic_partitions.map(|topics| {
+            let topics = topics.into_iter();
+            let topics = topics.map(|topic| (TopicId::new(topic.topic_id), topic.partitions));
+            topics.collect()
+        });
+        Ok(Self {
+            group: request.group_id,
+            member: match request.member_id.is_empty() {
+                true => new_member.to_string().into(),
+                false => request.member_id,
+            },
+            epoch: request.member_epoch,
+            instance: request.instance_id,
+            rack: request.rack_id,
+            client,
+            rebalance_timeout: (request.rebalance_timeout_ms != -1)
+                .then(|| millis(request.rebalance_timeout_ms)),
+            topics: request.subscribed_topic_names.map(topic_list),
+            pattern: request.subscribed_topic_regex,
+            assignor: request.server_assignor,
+            owned,
+            matched: None,
+        })
+    }
+
+    pub(crate) fn is_join(&self) -> bool {
+        self.epoch == 0
+    }
+
+    /// Whether it has every field, as after an error: the member may have missed a response.
+    pub(super) fn is_full(&self) -> bool {
+        let has_subscription = self.topics.is_some() || self.pattern.is_some();
+        self.rebalance_timeout.is_some() && has_subscription && self.owned.is_some()
+    }
+}
+
+fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), &'static str> {
+    let is_blank = |text: &Str| text.trim().is_empty();
+    let epoch = request.member_epoch;
+    let (instance, rack) = (request.instance_id.as_ref(), request.rack_id.as_ref());
+    let mut ids = [Some(&request.member_id), instance, rack]
+        .into_iter()
+        .flatten();
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    Err(
+        if is_blank(&request.member_id) && (version > 0 || epoch != 0) {
+            "MemberId can't be empty."
+        } else if is_blank(&request.group_id) {
+            "GroupId can't be empty."
+        } else if instance.is_some_and(is_blank) {
+            "InstanceId can't be empty."
+        } else if rack.is_some_and(is_blank) {
+            "RackId can't be empty."
+        } else if ids.any(|id| id.len() > ID_BYTES_MAX) {
+            "MemberId, InstanceId and RackId can't be longer than 1024 bytes."
+        } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
+            "RebalanceTimeoutMs must be provided in first request."
+        } else if epoch == 0 && !owns_nothing {
+            "TopicPartitions must be empty when (re-)joining."
+        } else if epoch == 0 && !has_subscription {
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+        } else if epoch == STATIC_LEAVE_EPOCH && instance.is_none() {
+            "InstanceId can't be null."
+        } else if epoch < STATIC_LEAVE_EPOCH {
+            "MemberEpoch is invalid."
+        } else {
+            return Ok(());
+        },
+    )
+}

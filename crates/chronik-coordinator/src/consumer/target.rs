@@ -1,0 +1,114 @@
+//! The target assignment: when it is computed, by which assignor, and from which topics.
+
+use std::collections::BTreeMap;
+
+use chronik_protocol::Str;
+use chronik_types::CollectBTree;
+
+use super::draft::Draft;
+use super::member::Member;
+use super::state::{Change, State, TargetEpoch};
+use crate::assignor::{Assignor, Input, Partitions, Subscriber, Topic};
+use crate::cluster::ClusterMetadata;
+
+impl Draft<'_> {
+    /// Computes the target assignment if it is stale and `consumer.assignment.interval.ms` has passed.
+    pub(super) fn update_target(&mut self) {
+        if !self.state.is_target_stale() || !self.may_assign() {
+            return;
+        }
+        let assignor = self.state.assignor(&self.sh.settings.assignors);
+        let changed = self.state.assign(assignor, &*self.sh.cluster);
+        for (written, (id, target)) in changed.into_iter().enumerate() {
+            // The epoch stays stale, so the next heartbeat writes more. Until then two targets may
+            // overlap, which is safe: a member takes only partitions that are free.
+            if written > 0 && self.sh.is_batch_half_full() {
+                return;
+            }
+            self.write(Change::Target(id, Some(target)));
+        }
+        let (epoch, at) = (self.state.epoch(), self.now.wall);
+        self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
+    }
+
+    fn may_assign(&self) -> bool {
+        let timing = self.sh.cluster.consumer_timing(&self.outcome.group);
+        // The wall clock of another coordinator may have been ahead.
+        let has_passed = |target: TargetEpoch| {
+            let elapsed = self.now.wall.as_millis().abs_diff(target.at.as_millis());
+            u128::from(elapsed) >= timing.assignment_interval.as_millis()
+        };
+        self.state.members.len() == 1 || self.state.target_epoch.is_none_or(has_passed)
+    }
+}
+
+impl State {
+    /// The assignor that most members name; of equals, the first in `configured`.
+    pub(super) fn assignor(&self, configured: &[Assignor]) -> Assignor {
+        let votes = |assignor: &Assignor| {
+            let named = self.members.values().filter_map(|it| it.assignor.as_ref());
+            named.filter(|name| **name == assignor.name()).count()
+        };
+        let winner = configured.iter().copied().rev().max_by_key(votes);
+        winner.unwrap_or(Assignor::Uniform)
+    }
+
+    /// FNV-1a over the ids and partition counts of the subscribed topics. It is stored, and a
+    /// coordinator that computes it differently causes one rebalance.
+    pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
+        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+        for (id, partitions) in self.subscribed_topics().filter_map(|it| cluster.topic(it)) {
+            let (id, count) = (*id.get().as_bytes(), (partitions as u64).to_be_bytes());
+            for byte in id.into_iter().chain(count) {
+                hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+            }
+        }
+        i64::from_be_bytes(hash.to_be_bytes())
+    }
+
+    /// Runs the assignor, and returns the targets that differ from the stored ones.
+    fn assign(&self, assignor: Assignor, cluster: &dyn ClusterMetadata) -> Vec<(Str, Partitions)> {
+        let members = self.members.iter().map(|(id, member)| {
+            let order = (member.instance.is_none(), member.instance.as_ref(), id);
+            (order, member)
+        });
+        let members: BTreeMap<_, &Member> = members.collect_btree();
+        let mut index_of = BTreeMap::new();
+        let mut subscriptions: Vec<Vec<Topic>> = Vec::new();
+        let mut subscribers = Vec::new();
+        for ((.., id), member) in &members {
+            // Equal lists share one allocation, so their addresses identify them.
+            let key = (member.topics.as_ptr(), member.pattern.as_ref());
+            let subscription = *index_of.entry(key).or_insert_with(|| {
+                let names = member.topics.iter().chain(self.matches_of(member));
+                let topics = names.filter_map(|name| cluster.topic(name));
+                let topics = topics.map(|(id, partitions)| Topic { id, partitions });
+                subscriptions.push(topics.collect());
+                subscriptions.len() - 1
+            });
+            subscribers.push(Subscriber {
+                subscription,
+                previous: self.target(id),
+            });
+        }
+        let topics = subscriptions.iter().flatten().map(|it| (it.id, *it));
+        let topics: BTreeMap<_, Topic> = topics.collect_btree();
+        let topics: Vec<Topic> = topics.into_values().collect();
+        let subscriptions = subscriptions.iter().map(|subscribed| {
+            let index = |topic: &Topic| topics.partition_point(|it| it.id < topic.id);
+            let mut indexes: Vec<usize> = subscribed.iter().map(index).collect();
+            indexes.sort_unstable();
+            indexes.dedup();
+            indexes
+        });
+        let input = Input {
+            subscriptions: subscriptions.collect(),
+            topics,
+            members: subscribers,
+        };
+        let ids = members.keys().map(|(.., id)| *id);
+        let targets = ids.zip(assignor.assign(&input));
+        let changed = targets.filter(|(id, target)| self.targets.get(*id) != Some(target));
+        changed.map(|(id, target)| (id.clone(), target)).collect()
+    }
+}

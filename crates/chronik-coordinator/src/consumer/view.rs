@@ -1,0 +1,84 @@
+//! A consumer group as ConsumerGroupDescribe and the node's pages show it.
+
+use chronik_protocol::generated::consumer_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
+use chronik_types::CollectBTree;
+
+use super::{ConsumerGroup, GROUP_TYPE};
+use crate::assignor::{Partitions, by_topic};
+use crate::classic::CONSUMER;
+use crate::cluster::ClusterMetadata;
+use crate::shard::{GroupView, MemberView};
+use crate::shared::Shared;
+
+impl ConsumerGroup {
+    pub(crate) fn describe(&self, sh: &Shared) -> DescribedGroup {
+        let members = self.state.members.iter().map(|(id, member)| {
+            let current = self.state.current(id);
+            // A member still reads the partitions that it is revoking (KAFKA-20431).
+            let held: Partitions = current.held().copied().collect_btree();
+            Member {
+                member_id: id.clone(),
+                instance_id: member.instance.clone(),
+                rack_id: member.rack.clone(),
+                member_epoch: current.epoch,
+                client_id: member.client.id.clone(),
+                client_host: member.client.host.clone(),
+                subscribed_topic_names: member.topics.to_vec(),
+                subscribed_topic_regex: Some(member.pattern.clone().unwrap_or_default()),
+                assignment: assignment(&*sh.cluster, &held),
+                target_assignment: assignment(&*sh.cluster, self.state.target(id)),
+                member_type: i8::from(member.classic.is_none()),
+            }
+        });
+        DescribedGroup {
+            group_id: self.id.clone(),
+            group_state: self.state().as_str().into(),
+            group_epoch: self.state.epoch(),
+            assignment_epoch: self.state.assignment_epoch(),
+            assignor_name: self.state.assignor(&sh.settings.assignors).name().into(),
+            members: members.collect(),
+            ..DescribedGroup::default()
+        }
+    }
+
+    /// The group without its offsets and events.
+    pub(crate) fn view(&self, sh: &Shared) -> GroupView {
+        let members = self.state.members.iter().map(|(id, member)| MemberView {
+            id: id.clone(),
+            instance: member.instance.clone(),
+            client: member.client.clone(),
+            assignment: self.state.encode_assignment(&*sh.cluster, id),
+        });
+        GroupView {
+            id: self.id.clone(),
+            group_type: GROUP_TYPE,
+            state: self.state(),
+            generation: self.state.epoch(),
+            protocol_type: Some(CONSUMER.into()),
+            protocol: Some(self.state.assignor(&sh.settings.assignors).name().into()),
+            leader: None,
+            members: members.collect(),
+            pending_members: 0,
+            offsets: Vec::new(),
+            offsets_left_out: 0,
+            events: Vec::new(),
+        }
+    }
+}
+
+/// Leaves out deleted topics.
+fn assignment(cluster: &dyn ClusterMetadata, partitions: &Partitions) -> Assignment {
+    let topics = by_topic(partitions).into_iter();
+    let topics = topics.filter_map(|(topic, partitions)| {
+        Some(TopicPartitions {
+            topic_id: topic.get(),
+            topic_name: cluster.topic_name(topic)?.into(),
+            partitions,
+        })
+    });
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
+}

@@ -1,0 +1,71 @@
+//! The recent events of a group, which explain its rebalances. They are not stored.
+
+use std::collections::VecDeque;
+
+use chronik_types::{REBALANCE_STARTED, Timestamp};
+
+use crate::Now;
+use crate::classic::member::truncated;
+use crate::shared::Shared;
+
+/// Events kept per group.
+const EVENTS_MAX: usize = 64;
+/// The longest text of an event, in bytes.
+const EVENT_MAX: usize = 512;
+
+/// Something that happened to a group, in words.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupEvent {
+    /// When it happened.
+    pub at: Timestamp,
+    /// The generation or group epoch at that moment.
+    pub generation: i32,
+    /// What happened.
+    pub what: String,
+}
+
+impl GroupEvent {
+    fn weight(&self) -> usize {
+        size_of::<Self>() + self.what.len()
+    }
+}
+
+/// The latest events, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Events(VecDeque<GroupEvent>);
+
+impl Events {
+    pub(crate) fn push(&mut self, sh: &mut Shared, now: Now, generation: i32, what: String) {
+        if self.0.len() == EVENTS_MAX
+            && let Some(oldest) = self.0.remove(self.first_to_evict())
+        {
+            sh.charge.change(oldest.weight(), 0);
+        }
+        let event = GroupEvent {
+            at: now.wall,
+            generation,
+            what: truncated(&what, EVENT_MAX).to_owned(),
+        };
+        sh.charge.change(0, event.weight());
+        self.0.push_back(event);
+    }
+
+    /// The oldest event, except that the latest starts of rebalances outlast other events, of
+    /// which a large group has one per member.
+    fn first_to_evict(&self) -> usize {
+        const STARTS_KEPT: usize = 10;
+        let is_start = |event: &GroupEvent| event.what.starts_with(REBALANCE_STARTED);
+        if self.iter().filter(|it| is_start(it)).count() > STARTS_KEPT {
+            return 0;
+        }
+        self.iter().position(|it| !is_start(it)).unwrap_or(0)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &GroupEvent> {
+        self.0.iter()
+    }
+
+    pub(crate) fn weight(&self) -> usize {
+        self.iter().map(GroupEvent::weight).sum()
+    }
+}

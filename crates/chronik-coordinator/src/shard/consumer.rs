@@ -1,0 +1,145 @@
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: finding the group, and responding after the append.
+
+use std::collections::BTreeSet;
+
+use chronik_protocol::Str;
+use chronik_protocol::generated::LeaveGroupResponse;
+use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup;
+use chronik_types::ErrorCode;
+
+use super::GroupShard;
+use crate::Now;
+use crate::classic::join_error;
+use crate::consumer::{ConsumerGroup, ConsumerHeartbeat, Outcome, Refusal};
+use crate::decision::{AppendFailed, Step};
+use crate::events::Events;
+use crate::group::{Group, GroupKind};
+use crate::reply::{After, Reply, Ticket};
+
+impl GroupShard {
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        now: Now,
+        beat: &ConsumerHeartbeat,
+        ticket: Ticket,
+    ) -> Step {
+        if let Err(refusal) = self.check_heartbeat(beat) {
+            let reply = Reply::ConsumerHeartbeat(refusal.into());
+            self.shared.answer(ticket, reply, After::AfterAppended);
+            return Step::Nothing;
+        }
+        let sh = &mut self.shared;
+        if let Some(group) = self.groups.get_mut(&beat.group).and_then(Group::consumer) {
+            return group.heartbeat(sh, now, beat, None, ticket).into();
+        }
+        // The group comes into being when its records are replayed.
+        let mut group = ConsumerGroup::new(&beat.group, Events::default());
+        let replaced = self.groups.get(&beat.group);
+        group.heartbeat(sh, now, beat, replaced, ticket).into()
+    }
+
+    fn check_heartbeat(&self, beat: &ConsumerHeartbeat) -> Result<(), Refusal> {
+        let (settings, id) = (&self.shared.settings, &beat.group);
+        let names = settings.assignors.iter().map(|assignor| assignor.name());
+        if let Some(name) = &beat.assignor
+            && !names.clone().any(|known| *name == known)
+        {
+            let known = names.collect::<Vec<_>>().join(", ");
+            let message =
+                format!("ServerAssignor {name} is not supported. Supported assignors: {known}.");
+            return Err(Refusal::new(ErrorCode::UnsupportedAssignor, message));
+        }
+        let not_found = |message: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+        match self.groups.get(id).map(|group| &group.kind) {
+            Some(GroupKind::Classic(_)) if !beat.is_join() => {
+                not_found(format!("Group {id} is not a consumer group."))
+            }
+            None if !beat.is_join() => not_found(format!("Consumer group {id} not found.")),
+            None if self.groups.len() >= settings.groups_max => {
+                let message = "The coordinator has too many groups. Delete unused groups.";
+                Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Before an upgrade is replayed, makes the members with a pending request join again.
+    pub(super) fn prepare_conversion(&mut self, outcome: &Outcome) {
+        if outcome.is_conversion
+            && let Some(group) = self.groups.get_mut(&outcome.group).and_then(Group::classic)
+        {
+            group.turn_away(&mut self.shared, ErrorCode::RebalanceInProgress);
+        }
+    }
+
+    pub(super) fn finish_consumer(
+        &mut self,
+        now: Now,
+        mut outcome: Outcome,
+        appended: Result<(), AppendFailed>,
+    ) {
+        let sh = &mut self.shared;
+        if let Some((ticket, reply)) = outcome.response.take() {
+            let (reply, after) = match (appended, reply) {
+                (Ok(()), reply @ Reply::MatchPattern { .. }) => (reply, After::Now),
+                (Ok(()), reply) => (reply, After::AfterAppended),
+                (Err(failed), reply) => (failure(&reply, failed), After::Now),
+            };
+            sh.answer(ticket, reply, after);
+        }
+        match self
+            .groups
+            .get_mut(&outcome.group)
+            .map(|group| &mut group.kind)
+        {
+            Some(GroupKind::Consumer(group)) => group.finish(sh, now, outcome, appended),
+            Some(GroupKind::Classic(group)) if outcome.is_conversion && appended.is_ok() => {
+                for event in outcome.events {
+                    group.events.push(sh, now, group.generation, event);
+                }
+                group.loaded(sh, now);
+            }
+            Some(GroupKind::Classic(_)) | None => {}
+        }
+    }
+
+    pub(super) fn describe_consumer_groups(&mut self, ids: &[Str], ticket: Ticket) -> Step {
+        let not_found = |id: &Str, why: &str| DescribedGroup {
+            group_id: id.clone(),
+            error_code: ErrorCode::GroupIdNotFound.code(),
+            error_message: Some(format!("Group {id} {why}.").into()),
+            ..DescribedGroup::default()
+        };
+        let mut seen = BTreeSet::new();
+        let ids = ids.iter().filter(|id| seen.insert(*id));
+        let groups = ids.map(|id| match self.groups.get(id).map(|group| &group.kind) {
+            Some(GroupKind::Consumer(group)) => group.describe(&self.shared),
+            Some(GroupKind::Classic(_)) => not_found(id, "is not a consumer group"),
+            None => not_found(id, "not found"),
+        });
+        let reply = Reply::DescribeConsumerGroups(groups.collect());
+        self.shared.answer(ticket, reply, After::AfterAppended);
+        Step::Nothing
+    }
+}
+
+/// The response that replaces `reply` when its records could not be appended.
+fn failure(reply: &Reply, failed: AppendFailed) -> Reply {
+    let code = failed.coordinator_error();
+    match reply {
+        Reply::JoinGroup(_) => Reply::JoinGroup(join_error(code, None)),
+        Reply::LeaveGroup(_) => Reply::LeaveGroup(LeaveGroupResponse {
+            error_code: code.code(),
+            ..LeaveGroupResponse::default()
+        }),
+        _ => {
+            let message = match failed {
+                AppendFailed::TooLarge => {
+                    "The member's subscription or assignment does not fit into one batch of __consumer_offsets."
+                }
+                _ => "The coordinator cannot write to __consumer_offsets.",
+            };
+            Reply::ConsumerHeartbeat(Refusal::new(code, message).into())
+        }
+    }
+}
