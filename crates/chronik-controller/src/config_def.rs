@@ -242,10 +242,6 @@ const REASONS: &[(&str, &str)] = &[
         "every node is both broker and controller; form a cluster with `chronik start --voters`",
     ),
     (
-        "groups",
-        "only the classic group protocol is supported so far",
-    ),
-    (
         "journal",
         "appends are synced through the journal, whose files are always preallocated",
     ),

@@ -27,7 +27,7 @@ pub(crate) mod tests;
 mod topics;
 mod voters;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, LogIndex, NodeId, ProducerId,
@@ -91,6 +91,8 @@ pub struct ControllerSettings {
     pub node: NodeId,
     /// The features that its software supports.
     pub features: Vec<SupportedFeature>,
+    /// The `group.consumer.*.ms` settings, which are the defaults and limits of group configurations.
+    pub group_millis: BTreeMap<String, u64>,
 }
 
 impl Default for ControllerSettings {
@@ -103,6 +105,7 @@ impl Default for ControllerSettings {
             partitions_per_node_max: usize::MAX,
             node: NodeId::new(0),
             features: Vec::new(),
+            group_millis: BTreeMap::new(),
         }
     }
 }
@@ -182,7 +185,12 @@ impl Controller {
                 partitions::create(self, image, request, random, out),
             ),
             ControllerRequest::IncrementalAlterConfigs(request) => {
-                ControllerResponse::IncrementalAlterConfigs(configs::alter(image, request, out))
+                ControllerResponse::IncrementalAlterConfigs(configs::alter(
+                    &self.settings,
+                    image,
+                    request,
+                    out,
+                ))
             }
             ControllerRequest::AlterClientQuotas(request) => {
                 ControllerResponse::AlterClientQuotas(quotas::alter(image, request, out))

@@ -1,6 +1,6 @@
 //! Configurations of groups and of client metrics subscriptions, as Kafka 4.3 has them.
 //!
-//! They are judged, kept and shown. Absent: what they do, which is the group coordinator's.
+//! They are validated, stored and described here. The group coordinator applies those of consumer groups.
 
 use chronik_types::ErrorCode;
 
@@ -128,10 +128,10 @@ pub fn group_config(name: &str) -> Option<&'static GroupConfig> {
 pub fn group_effect(name: &str) -> Option<Effect> {
     // The kind of group that it is for begins the name.
     let (kind, _) = group_config(name)?.name.split_once('.')?;
-    Effect::by_word(match kind {
-        "consumer" => "groups",
-        kind => kind,
-    })
+    match kind {
+        "consumer" => Some(Effect::Dynamic),
+        kind => Effect::by_word(kind),
+    }
 }
 
 /// The configuration of a client metrics subscription of a name.
@@ -161,7 +161,7 @@ pub fn validate_group<'a>(
         check_limits(name, value, broker)?;
     }
     for kind in ["consumer", "share", "streams"] {
-        check_session(kind, configs.clone())?;
+        check_session(kind, configs.clone(), broker)?;
     }
     Ok(())
 }
@@ -239,11 +239,16 @@ fn check_limits(
 fn check_session<'a>(
     kind: &str,
     configs: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+    broker: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ApiError> {
     let number = |name: &str| {
         let set = configs.clone().find(|(set, _)| *set == name);
         let default = group_config(name).map(|row| row.default);
-        let text = set.map(|(_, value)| value).or(default)?;
+        let of_broker = broker(&format!("group.{name}"));
+        let text = set
+            .map(|(_, value)| value)
+            .or(of_broker.as_deref())
+            .or(default)?;
         text.trim().parse::<i64>().ok()
     };
     let session = format!("{kind}.session.timeout.ms");

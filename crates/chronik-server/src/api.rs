@@ -134,6 +134,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<unregister_broker::UnregisterBroker>(),
     Api::of::<transactions::describe_transactions::DescribeTransactions>(),
     Api::of::<transactions::list_transactions::ListTransactions>(),
+    Api::of::<groups::consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
+    Api::of::<groups::consumer_group_describe::ConsumerGroupDescribe>(),
     Api::of::<list_config_resources::ListConfigResources>(),
     Api::of::<describe_topic_partitions::DescribeTopicPartitions>(),
     Api::of::<raft_voters::AddRaftVoter>(),

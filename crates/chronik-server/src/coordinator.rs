@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
-use chronik_coordinator::partition_of;
+use chronik_coordinator::{ClusterMetadata, partition_of};
 use chronik_io::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use chronik_io::{Env, task};
 use chronik_log::VerificationGuard;
@@ -58,6 +58,8 @@ struct CoordinatorRuntime<S: ServedShard> {
     shards: RwLock<BTreeMap<PartitionId, Arc<Shard<S>>>>,
     /// Of partitions that others lead.
     warm: Mutex<BTreeMap<PartitionId, Warm<S>>>,
+    /// The latest metadata for a state machine that reads it; a new shard gets it first.
+    metadata: Mutex<Option<Arc<dyn ClusterMetadata>>>,
 }
 
 /// A shard's task, seen from outside. The task ends when this is dropped.
@@ -89,6 +91,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             replicas,
             shards: RwLock::default(),
             warm: Mutex::default(),
+            metadata: Mutex::default(),
         }
     }
 
@@ -208,7 +211,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             }
         }
         if !deleted.is_empty() {
-            self.forget_topics(&deleted);
+            self.notify(|| Command::TopicsDeleted(deleted.clone()));
         }
     }
 
@@ -248,6 +251,9 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
         // Before any request; a new queue has room.
+        if let Some(metadata) = self.metadata.lock().clone() {
+            let _ = commands.try_send(Command::Metadata(metadata));
+        }
         let _ = commands.try_send(Command::Elected(Box::new(image.clone())));
         let (loading, loaded) = watch::channel(None);
         let task = ShardTask::new(self.env.clone(), held, since, self.settings.clone(), warm);
@@ -262,16 +268,21 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         shards.insert(partition, Arc::new(shard));
     }
 
-    /// What is kept of deleted topics goes. Each shard is told when it gets to it; a shard that is
-    /// loading is told once it has loaded, because the queue is there from the start.
-    fn forget_topics(&self, topics: &[(Str, TopicId)]) {
+    /// Passes new metadata to all shards. Called before [`Self::apply`] of the same image.
+    fn set_metadata(&self, metadata: Arc<dyn ClusterMetadata>) {
+        *self.metadata.lock() = Some(Arc::clone(&metadata));
+        self.notify(|| Command::Metadata(Arc::clone(&metadata)));
+    }
+
+    /// Queues a command for every shard, also for one that is still loading.
+    fn notify(&self, command: impl Fn() -> Command<S>) {
         for shard in self.lock_read().values() {
-            let command = Command::TopicsDeleted(topics.to_vec());
+            let command = command();
             if let Err(mpsc::error::TrySendError::Full(command)) = shard.commands.try_send(command)
             {
                 let commands = shard.commands.clone();
-                task::spawn_owner(&self.env.exit, "topic deletion notifier", async move {
-                    // A shard that is gone has nothing to forget.
+                task::spawn_owner(&self.env.exit, "coordinator notifier", async move {
+                    // A shard that is gone needs no notification.
                     let _ = commands.send(command).await;
                 });
             }

@@ -3,7 +3,7 @@
 //! Clients choose their protocols by these: a level is listed only when what it stands for works.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
-use chronik_types::{ChronikVersion, TransactionVersion};
+use chronik_types::{ChronikVersion, GroupVersion, TransactionVersion};
 
 /// A feature with the levels supported.
 pub struct Feature {
@@ -18,6 +18,11 @@ pub const SUPPORTED: &[Feature] = &[
         name: ChronikVersion::NAME,
         min: ChronikVersion::Initial as i16,
         max: ChronikVersion::NEWEST as i16,
+    },
+    Feature {
+        name: GroupVersion::NAME,
+        min: 0,
+        max: GroupVersion::Consumer as i16,
     },
     Feature {
         name: "metadata.version",
@@ -47,6 +52,7 @@ pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
     let level = |feature: &Feature| match feature.name {
         ChronikVersion::NAME => Some((feature.name.to_owned(), chronik as i16)),
         TransactionVersion::NAME if chronik < ChronikVersion::Transactions => None,
+        GroupVersion::NAME if chronik < GroupVersion::NEEDS => None,
         name => Some((name.to_owned(), feature.max)),
     };
     SUPPORTED.iter().filter_map(level).collect()

@@ -10,6 +10,7 @@ pub mod advertised;
 pub mod authorization;
 pub mod broker;
 mod cluster;
+mod consumer_groups;
 mod endpoint;
 mod entry_points;
 pub mod features;
@@ -44,6 +45,7 @@ use chronik_controller::topic_config::Effect;
 pub use access::{HttpClient, HttpLogin};
 pub use cluster::ANY_NODE;
 pub use cluster::Voter;
+pub use consumer_groups::ConsumerGroupConfig;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use entry_points::EntryPoint;
 pub use listeners::parse_protocol_map;
@@ -271,6 +273,7 @@ const fn plain(
 /// The parts of the table.
 const PARTS: &[&[Setting]] = &[
     GENERAL,
+    consumer_groups::SETTINGS,
     transactions::SETTINGS,
     quotas::SETTINGS,
     tls::SETTINGS,

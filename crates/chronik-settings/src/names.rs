@@ -120,7 +120,7 @@ mod tests {
             why(Scope::Broker, "num.io.thread"),
             why(Scope::Broker, "nonsense"),
             why(Scope::Topic, "preallocate"),
-            why(Scope::Group, "consumer.session.timeout.ms"),
+            why(Scope::Group, "share.session.timeout.ms"),
         ];
         expect_test::expect![[r#"
             all work shares one thread pool with a thread per CPU core
@@ -128,7 +128,7 @@ mod tests {
             unknown setting; did you mean num.io.threads?
             unknown setting; `chronik config describe --broker ID --all` lists them
             appends are synced through the journal, whose files are always preallocated
-            only the classic group protocol is supported so far"#]]
+            share groups are not supported yet"#]]
         .assert_eq(&told.join("\n"));
         for (scope, name) in [
             (Scope::Broker, "log.retention.ms"),

@@ -20,6 +20,7 @@ Settings have their Kafka names; those that only Chronik has start with `chronik
 | a node setting at startup | a flag of `chronik start`, an environment variable, or the file of `--config FILE` |
 | a node setting without a restart | `chronik config set --cluster NAME=VALUE`, or `--broker ID` for one broker |
 | a topic setting | `chronik config set --topic TOPIC NAME=VALUE`, or `--config NAME=VALUE` of `chronik topic create` |
+| a group setting | `chronik config set --group GROUP NAME=VALUE` |
 
 Precedence, highest first: topic, `--broker`, `--cluster`, flag, `CHRONIK_*` variable, `KAFKA_*` variable, file, default.
 
@@ -240,19 +241,18 @@ fn topics() -> String {
 }
 
 fn groups() -> String {
-    let effective = GROUP_CONFIGS.iter().map(|config| config.name);
-    let effective: Vec<_> = effective
-        .filter(|name| !matches!(group_effect(name), Some(Effect::None(_))))
-        .collect();
-    assert!(
-        effective.is_empty(),
-        "the page needs a table for {effective:?}"
-    );
-    format!(
-        "\n## Group settings\n\n\
-         No per-group setting has an effect yet: they all belong to group protocols other than the classic one.\n\
-         Classic groups follow the node settings under \"{GROUPS}\".\n"
-    )
+    let mut text = "\n## Group settings\n\n\
+        These apply to [groups of the consumer protocol](consumer-groups.md#timeouts), from each member's next heartbeat.\n\n\
+        | Name | Default | Inherits | Description |\n|---|---|---|---|\n"
+        .to_owned();
+    let effective = GROUP_CONFIGS.iter();
+    for config in effective.filter(|config| group_effect(config.name) == Some(Effect::Dynamic)) {
+        text += &format!(
+            "| `{0}` | `{1}` | `group.{0}` | {2} |\n",
+            config.name, config.default, config.doc,
+        );
+    }
+    text
 }
 
 fn no_effect() -> String {

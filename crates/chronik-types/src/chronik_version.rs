@@ -23,6 +23,7 @@ pub enum ChronikVersion {
     /// - The console's requests for a node's history, and the peer message that reads log bounds for it.
     /// - The peer message that reads log ends, and the controller requests that elect by them, recreate
     ///   partitions, and shrink partitions for a removal.
+    /// - Level 1 of `group.version`, and with it the records of consumer groups in `__consumer_offsets`.
     Maintenance = 6,
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
+use super::ControllerSettings;
 use super::MAX_RECORDS_PER_USER_REQUEST;
 use super::elections::reconsider;
 use crate::broker_config::{broker_config, validate_broker};
@@ -31,6 +32,7 @@ pub(super) const NAMED_RESOURCES_MAX: usize = 100_000;
 const MIN_ISR: &str = "min.insync.replicas";
 
 pub(super) fn alter(
+    settings: &ControllerSettings,
     image: &MetadataImage,
     request: &IncrementalAlterConfigs,
     records: &mut Vec<MetadataRecord>,
@@ -52,7 +54,7 @@ pub(super) fn alter(
                 "Each resource must appear at most once.",
             ))
         } else {
-            alter_one(image, alteration).and_then(|made| {
+            alter_one(settings, image, alteration).and_then(|made| {
                 if records.len() + made.len() > MAX_RECORDS_PER_USER_REQUEST {
                     return Err(ApiError::new(
                         ErrorCode::PolicyViolation,
@@ -73,6 +75,7 @@ pub(super) fn alter(
 }
 
 fn alter_one(
+    settings: &ControllerSettings,
     image: &MetadataImage,
     alteration: &ConfigAlteration,
 ) -> ItemResult<Vec<MetadataRecord>> {
@@ -90,7 +93,7 @@ fn alter_one(
     }
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;
-    validate(image, resource, &after)?;
+    validate(settings, image, resource, &after)?;
     Ok(differences(resource, &before, &after))
 }
 
@@ -152,6 +155,7 @@ fn check_kept(
 }
 
 fn validate(
+    settings: &ControllerSettings,
     image: &MetadataImage,
     resource: &ConfigResource,
     after: &BTreeMap<String, String>,
@@ -159,7 +163,8 @@ fn validate(
     let all = after.iter().map(|(n, v)| (n.as_str(), v.as_str()));
     let cluster = |name: &str| {
         let set = image.config(&ConfigResource::ClusterDefault, name);
-        set.map(str::to_owned)
+        let of_node = || settings.group_millis.get(name).map(u64::to_string);
+        set.map(str::to_owned).or_else(of_node)
     };
     match resource {
         ConfigResource::Topic(_) => validate_topic(all),

@@ -2,11 +2,11 @@
 //!
 //! A level is one that every registered broker works at, fenced ones too: they may come back. The
 //! levels that say how metadata is written are never lowered, because older software could not read
-//! what is there. `transaction.version` depends on level 4 of `chronik.version`.
+//! what is there. `transaction.version` depends on level 4 of `chronik.version`, and `group.version` on level 6.
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, TransactionVersion};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, GroupVersion, TransactionVersion};
 
 use super::ControllerSettings;
 use crate::image::MetadataImage;
@@ -125,8 +125,12 @@ fn check(
 /// `chronik_level` is the level of `chronik.version` after the request.
 fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), String> {
     let (name, level) = (&update.feature, update.level);
-    let needed = ChronikVersion::Transactions as i16;
-    if name == TransactionVersion::NAME && level > 0 && chronik_level < needed {
+    let needed = match name.as_str() {
+        TransactionVersion::NAME => ChronikVersion::Transactions as i16,
+        GroupVersion::NAME => GroupVersion::NEEDS as i16,
+        _ => 0,
+    };
+    if level > 0 && chronik_level < needed {
         return Err(format!(
             "Invalid update version {level} for feature {name}. It depends on {} level {needed}. \
              Upgrade all nodes, then run `chronik cluster upgrade`.",

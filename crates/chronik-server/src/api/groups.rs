@@ -3,6 +3,8 @@
 //! A handler finds the shard that keeps the group, asks it, and says the answer as the version
 //! wants it. What the answer is, `chronik-coordinator` knows.
 
+pub(super) mod consumer_group_describe;
+pub(super) mod consumer_group_heartbeat;
 pub(super) mod delete_groups;
 pub(super) mod describe_groups;
 pub(super) mod heartbeat;
@@ -12,6 +14,7 @@ pub(super) mod list_groups;
 pub(super) mod offset_commit;
 pub(super) mod offset_delete;
 pub(super) mod offset_fetch;
+mod pattern;
 pub(super) mod sync_group;
 pub(super) mod txn_offset_commit;
 
@@ -19,9 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use chronik_coordinator::{Client, Reply, Request};
+use chronik_coordinator::{Client, Refusal, Reply, Request};
 use chronik_protocol::Str;
-use chronik_types::{CollectBTree, ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, GroupVersion, PartitionId};
 
 use super::Context;
 
@@ -41,6 +44,38 @@ async fn ask_and_park(context: Context, group: &str, request: Request) -> Result
     let memory = context.memory.take();
     drop(context);
     groups.ask(&image, group, request, memory).await
+}
+
+/// Whether this node's metadata has the feature level of consumer groups.
+fn has_group_version(context: &Context) -> bool {
+    context.node.image().feature(GroupVersion::NAME) >= Some(GroupVersion::Consumer as i16)
+}
+
+/// Checks that this node and the cluster serve consumer groups.
+async fn check_consumer_protocol(context: &Context) -> Result<(), Refusal> {
+    let node = &context.node;
+    let refuse = |message: &str| Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
+    if !node.config.consumer_groups.is_enabled {
+        return refuse(
+            "The consumer protocol is not in group.coordinator.rebalance.protocols. Set group.protocol=classic.",
+        );
+    }
+    if has_group_version(context) {
+        return Ok(());
+    }
+    // The node may be starting, or the level was finalised through another node a moment ago.
+    let is_current = node.knows_its_cluster().await && node.wait_for_read_barrier().await;
+    match (has_group_version(context), is_current) {
+        (true, _) => Ok(()),
+        (false, true) => refuse(
+            "The consumer protocol needs group.version 1. Upgrade all nodes, then run `chronik cluster upgrade`.",
+        ),
+        // Clients treat UNSUPPORTED_VERSION as fatal.
+        (false, false) => Err(Refusal::new(
+            ErrorCode::CoordinatorNotAvailable,
+            "This node has no current metadata.",
+        )),
+    }
 }
 
 /// Groups of one request by where they are kept.

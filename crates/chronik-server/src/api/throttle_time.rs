@@ -37,7 +37,7 @@ with_field! {
     LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse ListGroupsResponse
     ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
     AddPartitionsToTxnResponse AddOffsetsToTxnResponse EndTxnResponse DescribeTransactionsResponse
-    ListTransactionsResponse
+    ListTransactionsResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
     InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse CreateAclsResponse
     DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse AlterReplicaLogDirsResponse
     DescribeLogDirsResponse CreatePartitionsResponse CreateDelegationTokenResponse

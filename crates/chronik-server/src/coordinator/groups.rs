@@ -2,21 +2,24 @@
 //!
 //! Absent: what groups are (`chronik-coordinator`), and the wire (`api/groups`).
 
+mod cluster_view;
 mod report;
 
 use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::{
-    CoordinatorMemory, GroupEvent, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
+    Assignor, CoordinatorMemory, GroupEvent, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
 };
 use chronik_io::Env;
+use chronik_io::sync::Mutex;
 use chronik_log::{TransactionalWrite, VerificationGuard};
 use chronik_protocol::Str;
 use chronik_settings::NodeConfig;
 use chronik_settings::internal_topics::CONSUMER_OFFSETS;
 use chronik_types::{ErrorCode, PartitionId, TransactionMarker};
 
+use self::cluster_view::ClusterView;
 use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
 use super::shard::failed;
@@ -28,6 +31,10 @@ pub(crate) struct GroupCoordinator {
     runtime: CoordinatorRuntime<GroupShard>,
     /// One page for people at a time: each is a copy of what it shows.
     page: tokio::sync::Mutex<()>,
+    /// The metadata that the shards have.
+    cluster: Mutex<Arc<ClusterView>>,
+    /// Held while a regular expression is matched.
+    matcher: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl GroupCoordinator {
@@ -38,12 +45,19 @@ impl GroupCoordinator {
         replicas: Arc<ReplicaManager>,
         bytes: usize,
     ) -> Self {
-        let groups = &config.groups;
+        let (groups, consumer) = (&config.groups, &config.consumer_groups);
+        let assignors = consumer.assignors.iter();
+        let assignors =
+            assignors.filter_map(|name| Assignor::ALL.into_iter().find(|it| it.name() == *name));
         let settings = Settings {
             session_timeout_min: groups.session_timeout_min,
             session_timeout_max: groups.session_timeout_max,
             initial_rebalance_delay: groups.initial_rebalance_delay,
             group_size_max: groups.size_max,
+            consumer_group_size_max: consumer.size_max,
+            assignors: assignors.collect(),
+            may_upgrade: consumer.may_upgrade,
+            may_downgrade: consumer.may_downgrade,
             offset_metadata_max: groups.offset_metadata_bytes_max,
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
@@ -54,6 +68,12 @@ impl GroupCoordinator {
         Self {
             runtime: CoordinatorRuntime::new(env, config.node_id, replicas, settings),
             page: tokio::sync::Mutex::default(),
+            cluster: Mutex::new(Arc::new(ClusterView {
+                image: MetadataImage::default(),
+                node: config.node_id,
+                config: Arc::new(consumer.clone()),
+            })),
+            matcher: Arc::default(),
         }
     }
 
@@ -137,6 +157,11 @@ impl GroupCoordinator {
         }
     }
 
+    /// Waits until no other regular expression is being matched on this node.
+    pub(crate) async fn wait_for_matcher(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.matcher).lock_owned().await
+    }
+
     /// The shards that this node serves.
     pub(crate) fn shards(&self) -> Vec<PartitionId> {
         self.runtime.shards()
@@ -174,6 +199,16 @@ impl GroupCoordinator {
     /// Carries out what changed, after the partitions themselves have. Called in the order of the
     /// metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        let known = Arc::clone(&self.cluster.lock());
+        if known.is_outdated(image, delta) {
+            let view = Arc::new(ClusterView {
+                image: image.clone(),
+                node: known.node,
+                config: Arc::clone(&known.config),
+            });
+            *self.cluster.lock() = Arc::clone(&view);
+            self.runtime.set_metadata(view);
+        }
         self.runtime.apply(image, delta);
     }
 }

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_coordinator::{After, Answer, AppendFailed, BatchKind, Decision, Now, Record, Ticket};
+use chronik_coordinator::{
+    After, Answer, AppendFailed, BatchKind, ClusterMetadata, Decision, Now, Record, Ticket,
+};
 use chronik_io::Env;
 use chronik_log::{AppendAsLeader, AppendError, Appended, PartitionLog, VerificationGuard};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, Str};
@@ -55,6 +57,8 @@ pub(super) enum Command<S: ServedShard> {
         Option<RequestReservation>,
         Option<VerificationGuard>,
     ),
+    /// Newer metadata, for a state machine that reads it.
+    Metadata(Arc<dyn ClusterMetadata>),
     /// Topics that are no more.
     TopicsDeleted(Vec<(Str, TopicId)>),
     /// The metadata by which this node began to lead. Whoever wrote the log knew no later one.
@@ -231,6 +235,7 @@ impl<S: ServedShard> Serving<S> {
                 drop(memory);
                 self.carry_out(now, decision, guard);
             }
+            Command::Metadata(metadata) => self.shard.metadata_changed(now, metadata),
             Command::TopicsDeleted(topics) => {
                 self.shard.topics_deleted(now, &topics);
                 self.obey_time();

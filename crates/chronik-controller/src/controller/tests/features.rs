@@ -11,7 +11,7 @@ fn supported(metadata_max: i16) -> Vec<SupportedFeature> {
         max,
     };
     vec![
-        feature("group.version", 0, 1),
+        feature("kraft.version", 0, 1),
         feature("metadata.version", 7, metadata_max),
         feature("chronik.version", 1, 4),
         feature("transaction.version", 0, 2),
@@ -70,9 +70,9 @@ fn register(world: &mut World, id: i32, features: Vec<SupportedFeature>) -> Stri
 fn a_broker_that_lacks_a_finalised_level_is_not_registered() {
     let up = Some(UpgradeType::Upgrade);
     let mut world = with_a_broker_up_to(30);
-    let levels = [("metadata.version", 29, up), ("group.version", 1, up)];
+    let levels = [("metadata.version", 29, up), ("kraft.version", 1, up)];
     let finalised = update(&mut world, &levels);
-    assert_eq!(finalised, "group.version=1 metadata.version=29");
+    assert_eq!(finalised, "kraft.version=1 metadata.version=29");
     let before = world.image.clone();
     let out = [
         register(&mut world, 2, supported(28)),
@@ -84,7 +84,7 @@ fn a_broker_that_lacks_a_finalised_level_is_not_registered() {
         &out.join("\n"),
         expect![[r#"
         UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 29 of metadata.version. The broker wants a version between 7 and 28, inclusive.
-        UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 1 of group.version. The broker wants a version between 0 and 0, inclusive.
+        UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 1 of kraft.version. The broker wants a version between 0 and 0, inclusive.
         UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 29 of metadata.version. The broker wants a version between 7 and 28, inclusive."#]],
     );
     assert_eq!(world.image, before);
@@ -99,7 +99,7 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
     let out = [
         update(
             &mut world,
-            &[("metadata.version", 29, up), ("group.version", 1, up)],
+            &[("metadata.version", 29, up), ("kraft.version", 1, up)],
         ),
         update(&mut world, &[("metadata.version", 30, up)]),
         update(&mut world, &[("metadata.version", 31, up)]),
@@ -113,16 +113,16 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
         update(&mut world, &[("metadata.version", 29, None)]),
         update(
             &mut world,
-            &[("group.version", 0, safe), ("nonsense", 1, up)],
+            &[("kraft.version", 0, safe), ("nonsense", 1, up)],
         ),
-        update(&mut world, &[("group.version", 0, safe)]),
+        update(&mut world, &[("kraft.version", 0, safe)]),
         update(&mut world, &[("nonsense", 0, safe)]),
-        update(&mut world, &[("group.version", 1, safe)]),
+        update(&mut world, &[("kraft.version", 1, safe)]),
     ];
     check(
         &out.join("\n"),
         expect![[r#"
-        group.version=1 metadata.version=29
+        kraft.version=1 metadata.version=29
         INVALID_UPDATE_VERSION: Invalid update version 30 for feature metadata.version. Broker 1 only supports versions 7-29
         INVALID_UPDATE_VERSION: Invalid update version 31 for feature metadata.version. Local controller 3 only supports versions 7-30
         INVALID_UPDATE_VERSION: Invalid update version 28 for feature metadata.version. Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.
@@ -133,7 +133,7 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
         INVALID_UPDATE_VERSION: Invalid update version 1 for feature nonsense. Local controller 3 does not support this feature.
         metadata.version=29
         INVALID_UPDATE_VERSION: Invalid update version 0 for feature nonsense. Feature nonsense not found.
-        INVALID_UPDATE_VERSION: Invalid update version 1 for feature group.version. Can't downgrade to a newer version."#]],
+        INVALID_UPDATE_VERSION: Invalid update version 1 for feature kraft.version. Can't downgrade to a newer version."#]],
     );
 }
 

@@ -10,13 +10,13 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_coordinator::{GroupEvent, Request};
-use chronik_protocol::Str;
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupEvent};
 use chronik_protocol::generated::{DescribeGroupsRequest, DescribeGroupsResponse};
+use chronik_protocol::{Str, as_classic_description};
 use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, expect_reply, placed};
+use super::{Placed, consumer_group_describe, expect_reply, placed};
 
 /// The most rebalances of each group in a response about several groups.
 const REBALANCES_MAX: usize = 10;
@@ -47,6 +47,7 @@ impl Handler for DescribeGroups {
                     .collect(),
             };
             if request.include_events {
+                add_consumer_groups(&context, shard, &mut described).await;
                 let wants_all = request.groups.len() == 1;
                 add_events(&context, shard, &mut described, wants_all).await;
             }
@@ -74,6 +75,28 @@ impl Handler for DescribeGroups {
             ..DescribeGroupsResponse::default()
         }
         .into()
+    }
+}
+
+/// Chronik's own clients get consumer groups too, without the topics that they may not describe.
+async fn add_consumer_groups(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
+    let missing = groups
+        .iter_mut()
+        .filter(|it| it.error_code == ErrorCode::GroupIdNotFound.code());
+    let missing: Vec<_> = missing.collect();
+    if missing.is_empty() {
+        return;
+    }
+    let ids = missing.iter().map(|it| it.group_id.clone()).collect();
+    let found = consumer_group_describe::describe(context, shard, ids).await;
+    for (group, found) in missing.into_iter().zip(found) {
+        *group = match found.error_code {
+            0 => as_classic_description(found, |topic| context.may_describe_topic(topic)),
+            error_code => DescribedGroup {
+                error_code,
+                ..std::mem::take(group)
+            },
+        };
     }
 }
 

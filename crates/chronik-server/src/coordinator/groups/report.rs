@@ -87,11 +87,15 @@ impl GroupCoordinator {
             ("Empty", facts.empty),
             ("PreparingRebalance", facts.preparing_rebalance),
             ("CompletingRebalance", facts.completing_rebalance),
+            ("Assigning", facts.assigning),
+            ("Reconciling", facts.reconciling),
             ("Stable", facts.stable),
         ] {
             groups += count;
             by_state.add(&[("state", state)], count);
         }
+        let help = "Groups of the consumer protocol (KIP-848) that this node coordinates.";
+        scrape.gauge("consumer_protocol_groups", help, facts.consumer_groups);
         let help = "Groups without a series of members: too many groups, or too long a name.";
         scrape.gauge("groups_left_out", help, groups - sizes.len());
         scrape.gauge(
@@ -219,8 +223,8 @@ impl GroupCoordinator {
         limit: &mut usize,
     ) -> Value {
         // Until then its members have what an earlier generation gave them, or nothing.
-        let is_assigned =
-            view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
+        let is_assigned = view.group_type == CONSUMER
+            || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
             let assigned = match is_assigned {
                 true => assigned(&member.assignment, limit),
@@ -246,6 +250,7 @@ impl GroupCoordinator {
         });
         let mut page = json!({
             "group": view.id.as_str(),
+            "type": view.group_type,
             "state": view.state.as_str(),
             "generation": view.generation,
             "protocol_type": view.protocol_type.as_deref(),
@@ -370,6 +375,9 @@ fn add(sum: &mut Facts, of_shard: &Facts) {
     sum.empty += of_shard.empty;
     sum.preparing_rebalance += of_shard.preparing_rebalance;
     sum.completing_rebalance += of_shard.completing_rebalance;
+    sum.assigning += of_shard.assigning;
+    sum.reconciling += of_shard.reconciling;
+    sum.consumer_groups += of_shard.consumer_groups;
     sum.stable += of_shard.stable;
     sum.offsets += of_shard.offsets;
     sum.pending_offsets += of_shard.pending_offsets;

@@ -1,0 +1,140 @@
+//! Matches the regular expression of a consumer against the topics, at a bounded cost (I14).
+//!
+//! Matching takes time linear in the names, and is bounded further by the size of the expression, by a
+//! deadline, and to one expression at a time per node. It runs outside the coordinator's task.
+
+use std::time::Duration;
+
+use chronik_coordinator::{PatternMatch, Refusal};
+use chronik_io::task;
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, LogIndex};
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::super::Context;
+
+const PATTERN_BYTES_MAX: usize = 16 << 10;
+const COMPILED_BYTES_MAX: usize = 1 << 20;
+/// The longest wait for other expressions, and the longest time for this one.
+const TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A failure is an error for an expression that `is_new`. Any other keeps its earlier result.
+pub(super) async fn match_topics(
+    context: &Context,
+    group: &str,
+    pattern: Str,
+    is_new: bool,
+) -> Result<PatternMatch, Refusal> {
+    let version = context.node.image().applied().map_or(0, LogIndex::get);
+    let (metadata_version, topics) = match run(context, pattern.clone()).await {
+        Ok(topics) => (version, Some(topics)),
+        Err(refusal) if is_new => return Err(refusal),
+        Err(refusal) => {
+            tracing::warn!(event = "group_regex_not_matched", ?group, error = ?refusal.message, "cannot match the regular expression of a consumer group again; the group keeps its topics for now");
+            (0, None)
+        }
+    };
+    Ok(PatternMatch {
+        pattern,
+        metadata_version,
+        topics,
+    })
+}
+
+async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
+    let permit = tokio::time::timeout(TIME_MAX, context.node.groups.wait_for_matcher()).await;
+    let permit = permit.map_err(|_| {
+        let message = "The coordinator is busy with other regular expressions.";
+        Refusal::new(ErrorCode::CoordinatorLoadInProgress, message)
+    })?;
+    let context = context.clone();
+    let matched = task::blocking(move || {
+        // The work holds the permit, because it goes on when the client disconnects.
+        let _permit = permit;
+        let (clock, image) = (&context.node.env.clock, context.node.image());
+        let (regex, deadline) = (compile(&pattern)?, clock.now() + TIME_MAX);
+        let mut topics = Vec::new();
+        for topic in context.visible_topics(&image) {
+            if clock.now() > deadline {
+                return Err(format!("matching all topics takes more than {TIME_MAX:?}"));
+            }
+            let name = topic.name.as_str();
+            topics.extend(regex.is_match(name.as_bytes()).then(|| Str::from(name)));
+        }
+        Ok(topics)
+    });
+    matched.await.map_err(|why: String| {
+        let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
+        Refusal::new(ErrorCode::InvalidRegularExpression, message)
+    })
+}
+
+/// Compiles an expression that must match a whole name. Classes are ASCII, as in RE2.
+fn compile(pattern: &str) -> Result<Regex, String> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
+    }
+    let build = |text: &str| {
+        let mut builder = RegexBuilder::new(text);
+        let regex = builder
+            .unicode(false)
+            .size_limit(COMPILED_BYTES_MAX)
+            .build();
+        // The last line of a syntax error is its cause.
+        let cause = |text: String| text.lines().last().unwrap_or_default().to_owned();
+        regex.map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
+    };
+    let pattern = expand_quotes(pattern);
+    // Alone first, because `a)(b` is valid only inside the parentheses.
+    build(&pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
+
+/// Escapes the text between `\Q` and `\E`, which RE2 knows and Java's `Pattern.quote` writes.
+fn expand_quotes(pattern: &str) -> String {
+    let (mut expanded, mut rest) = (String::new(), pattern);
+    while let Some((before, escaped)) = rest.split_once('\\') {
+        expanded.push_str(before);
+        if let Some(quoted) = escaped.strip_prefix('Q') {
+            let (literal, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
+            expanded.push_str(&regex::escape(literal));
+            rest = after;
+        } else {
+            let mut chars = escaped.chars();
+            expanded.push('\\');
+            expanded.extend(chars.next());
+            rest = chars.as_str();
+        }
+    }
+    expanded + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expression_must_match_the_whole_name() {
+        let matches = |pattern, name: &str| compile(pattern).unwrap().is_match(name.as_bytes());
+        assert!(matches(r"^orders-\d+", "orders-12"));
+        assert!(!matches("^orders", "orders-12"));
+        assert!(!matches("a|b", "ab"));
+        assert!(matches(r"(?i)\Qa.b\E\..*", "A.B.c"));
+        assert!(!matches(r"\Qa.b", "a-b"));
+        assert!(!matches("(a+)+b", &"a".repeat(249)));
+    }
+
+    #[test]
+    fn an_invalid_or_huge_expression_is_refused_with_its_cause() {
+        for (pattern, cause) in [
+            ("[", "unclosed character class"),
+            ("a)(b", "unopened group"),
+            ("(?!a)b", "look-around"),
+            ("((a{100}){100}){100}", "size limit"),
+            (&"a".repeat(PATTERN_BYTES_MAX + 1), "longer than"),
+        ] {
+            let error = compile(pattern).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The metadata image as the group coordinator reads it, and which changes of it matter.
+
+use std::sync::Arc;
+
+use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
+use chronik_coordinator::{ClusterMetadata, ConsumerTiming};
+use chronik_settings::ConsumerGroupConfig;
+use chronik_types::{LogIndex, NodeId, TopicId};
+
+#[derive(Debug)]
+pub(super) struct ClusterView {
+    pub(super) image: MetadataImage,
+    pub(super) node: NodeId,
+    pub(super) config: Arc<ConsumerGroupConfig>,
+}
+
+impl ClusterView {
+    /// Whether groups would see a difference in `image`. Most deltas change only leaders and ISRs.
+    pub(super) fn is_outdated(&self, image: &MetadataImage, delta: &MetadataDelta) -> bool {
+        let count =
+            |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);
+        !Arc::ptr_eq(self.image.acls(), image.acls())
+            || (delta.configs.iter()).any(|it| !matches!(it, ConfigResource::Topic(_)))
+            || (delta.topics.keys()).any(|id| count(&self.image, *id) != count(image, *id))
+    }
+}
+
+impl ClusterMetadata for ClusterView {
+    fn version(&self) -> u64 {
+        self.image.applied().map_or(0, LogIndex::get)
+    }
+
+    fn topic(&self, name: &str) -> Option<(TopicId, usize)> {
+        let topic = self.image.topic(name)?;
+        Some((topic.id, topic.partition_count()))
+    }
+
+    fn topic_name(&self, id: TopicId) -> Option<&str> {
+        Some(self.image.topic_by_id(id)?.name.as_str())
+    }
+
+    fn consumer_timing(&self, group: &str) -> ConsumerTiming {
+        let value = |name| self.config.of_group(&self.image, self.node, group, name);
+        let session_timeout = value("session.timeout.ms");
+        let interval = value("heartbeat.interval.ms");
+        ConsumerTiming {
+            session_timeout,
+            // A node's settings may have changed since the group's values were validated.
+            heartbeat_interval: match interval < session_timeout {
+                true => interval,
+                false => session_timeout / 3,
+            },
+            assignment_interval: value("assignment.interval.ms"),
+        }
+    }
+}
