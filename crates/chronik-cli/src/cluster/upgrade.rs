@@ -1,10 +1,10 @@
 //! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered
-//! nodes support, and from level 4 on the highest `transaction.version`.
+//! nodes support, and the highest `transaction.version` and `group.version` that this level allows.
 
 use chronik_client::ClientOptions;
 use chronik_client::health::Levels;
 use chronik_io::ExitCode;
-use chronik_types::{ChronikVersion, TransactionVersion};
+use chronik_types::{ChronikVersion, GroupVersion, TransactionVersion};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
@@ -49,9 +49,16 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         true => TransactionVersion::V2 as i16,
         false => 0,
     };
+    let groups_before = client.finalised_level(GroupVersion::NAME).await;
+    let groups_before = groups_before.map_err(operate::explain)?;
+    let groups = match after >= GroupVersion::NEEDS as i16 {
+        true => GroupVersion::Consumer as i16,
+        false => 0,
+    };
     let changes = [
         (FEATURE, before, after),
         (TransactionVersion::NAME, transactions_before, transactions),
+        (GroupVersion::NAME, groups_before, groups),
     ];
     let raised: Vec<_> = changes
         .into_iter()
@@ -74,6 +81,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
             "held_back_by": held_back_by,
             "transaction_version_before": transactions_before,
             "transaction_version": transactions,
+            "group_version_before": groups_before,
+            "group_version": groups,
         }))?;
     } else {
         if after == before {

@@ -229,13 +229,13 @@ mod tests {
             Scope::Topic,
             &[set("flush.ms"), set("retention.ms")],
         ));
-        told.extend(remarks(Scope::Group, &[set("consumer.session.timeout.ms")]));
+        told.extend(remarks(Scope::Group, &[set("share.session.timeout.ms")]));
         expect_test::expect![[r#"
             num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
             chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
             num.io.thread: no effect: unknown setting; did you mean num.io.threads?
             flush.ms: no effect: flushing (fsync) is controlled by chronik.durability
-            consumer.session.timeout.ms: no effect: only the classic group protocol is supported so far"#]]
+            share.session.timeout.ms: no effect: share groups are not supported yet"#]]
         .assert_eq(&told.join("\n"));
     }
 

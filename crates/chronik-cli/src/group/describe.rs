@@ -104,6 +104,7 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
         "group": described.group,
         "state": described.state,
         "protocol_type": described.protocol_type,
+        "type": described.group_type,
         "protocol": described.protocol,
         "coordinator": described.coordinator,
     });
@@ -152,6 +153,9 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
     };
     let protocol = match described.protocol.as_str() {
         "" => String::new(),
+        assignor if described.group_type == "consumer" => {
+            format!(", type consumer, assignor {}", printable(assignor))
+        }
         protocol => format!(", protocol {}", printable(protocol)),
     };
     out.line(&format!(
@@ -286,6 +290,7 @@ mod tests {
             group: "billing".to_owned(),
             state: "Empty".to_owned(),
             protocol_type: "consumer".to_owned(),
+            group_type: "classic".to_owned(),
             protocol: String::new(),
             coordinator: "h:1".to_owned(),
             members: Vec::new(),

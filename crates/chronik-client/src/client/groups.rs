@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
-use chronik_protocol::{ApiKey, Limits, Str, decode_assignment};
-use chronik_types::{CollectBTree, NodeId, Offset, PartitionId, Timestamp};
+use chronik_protocol::{ApiKey, Limits, Str, as_classic_description, decode_assignment};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionId, Timestamp};
 
 use super::Client;
 use super::admin::first;
@@ -60,6 +60,8 @@ pub struct DescribedGroup {
     pub state: String,
     /// What it is about.
     pub protocol_type: String,
+    /// `classic`, or `consumer` for KIP-848.
+    pub group_type: String,
     /// The protocol its members agreed on, such as an assignor.
     pub protocol: String,
     /// The address of the node that coordinates it.
@@ -145,8 +147,49 @@ impl Client {
                     Ok(described)
                 })
                 .await?;
+            // Apache Kafka reports a consumer group as dead here; Chronik does not, with `include_events`.
+            let found = match found.group_state == "Dead" && found.events.is_none() {
+                true => self
+                    .describe_consumer_group(&coordinator, group)
+                    .await?
+                    .unwrap_or(found),
+                false => found,
+            };
             Ok(described(found, coordinator))
         })
+    }
+
+    /// `None` if the group is not a consumer group, or the coordinator has no such groups.
+    async fn describe_consumer_group(
+        &self,
+        coordinator: &str,
+        group: &str,
+    ) -> Result<Option<m::describe_groups_response::DescribedGroup>, ClientError> {
+        let api = ApiKey::ConsumerGroupDescribe;
+        if self
+            .connection(coordinator)
+            .await?
+            .pick_at_most(api, 1)
+            .is_err()
+        {
+            return Ok(None);
+        }
+        let request = m::ConsumerGroupDescribeRequest {
+            group_ids: vec![group.into()],
+            include_authorized_operations: false,
+        };
+        let described = self.coordinated(Group(group), &request, 1, |response| {
+            let described = first(api, group, response.groups)?;
+            let (code, message) = (described.error_code, described.error_message.as_deref());
+            if let Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) =
+                ErrorCode::from_code(code)
+            {
+                return Ok(None);
+            }
+            ClientError::check(api, group, code, message)?;
+            Ok(Some(as_classic_description(described, |_| true)))
+        });
+        Ok(described.await?.1)
     }
 
     /// What a group has committed.
@@ -299,6 +342,10 @@ pub(super) fn described(
         group: group.group_id.to_string(),
         state: group.group_state.to_string(),
         protocol_type: group.protocol_type.to_string(),
+        group_type: match group.group_type.as_str() {
+            "" => "classic".to_owned(),
+            other => other.to_owned(),
+        },
         protocol: group.protocol_data.to_string(),
         coordinator,
         members: members.collect(),

@@ -379,6 +379,7 @@ const group = object({
   name: string,
   state: string,
   protocol_type: string,
+  type: about("`classic`, or `consumer` for the consumer protocol (KIP-848).", string),
   protocol: string,
   coordinator: maybeInteger,
   members: array(object({ id: string, instance_id: maybeString, client_id: string, host: string })),

@@ -120,7 +120,8 @@ pub(super) async fn raise_level(
             && after.as_i64() > before.as_i64()
             && *after == raised["level_newest"]
             && raised["transaction_version_before"] == 0
-            && raised["transaction_version"] == 2,
+            && raised["transaction_version"] == 2
+            && raised["group_version"] == 1,
     );
     clients.check_progress("the level finalised", outcome).await
 }

@@ -89,6 +89,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         "name": name,
         "state": group.state,
         "protocol_type": group.protocol_type,
+        "type": group.group_type,
         "protocol": group.protocol,
         "coordinator": node_at(&group.coordinator).map(NodeId::get),
         "members": members.collect::<Value>(),
@@ -180,6 +181,10 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
     if group.state.ends_with("Rebalance") {
         let text = format!("The group is rebalancing, which can pause its members.{last_event}");
         find("rebalancing", text, None);
+    } else if matches!(group.state.as_str(), "Assigning" | "Reconciling") {
+        let text =
+            format!("The group is rebalancing, which pauses the partitions that move.{last_event}");
+        find("rebalancing", text, None);
     } else if group.members.is_empty() && rows.iter().any(|row| row.lag > Some(0)) {
         let text = format!(
             "The group has no members: its consumers are stopped, or assign partitions themselves.{last_event}"
@@ -261,6 +266,7 @@ mod tests {
                 group: "g".to_owned(),
                 state: state.to_owned(),
                 protocol_type: "consumer".to_owned(),
+                group_type: "classic".to_owned(),
                 protocol: String::new(),
                 coordinator: String::new(),
                 members: Vec::from_iter((state != "Empty").then(|| member.clone())),
@@ -287,6 +293,7 @@ mod tests {
             causes("PreparingRebalance", |row| row.member = None),
             "rebalancing"
         );
+        assert_eq!(causes("Reconciling", |_| {}), "rebalancing");
         assert_eq!(causes("Stable", |row| row.member = None), "unassigned");
         assert_eq!(causes("Stable", |row| row.end = None), "offline");
         assert_eq!(

@@ -31,9 +31,8 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
     location.hash = href(["groups"]);
     return `Deleted group ${name}`;
   };
-  const about =
-    group &&
-    [group.protocol_type, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
+  const kind = group?.type === "consumer" ? "consumer protocol (KIP-848)" : group?.protocol_type;
+  const about = group && [kind, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
   return (
     <>
       <Header

@@ -12,8 +12,10 @@ import { RebalanceBadge, rebalancesOften } from "./group/rebalances";
 
 type Group = Item<"GET /groups">;
 
+const REBALANCING = /Rebalance$|^Assigning$|^Reconciling$/;
+
 export function GroupState({ state }: { state: string }): JSX.Element {
-  return <Badge tone={state === "Stable" ? "good" : state.endsWith("Rebalance") ? "warn" : "plain"}>{state}</Badge>;
+  return <Badge tone={state === "Stable" ? "good" : REBALANCING.test(state) ? "warn" : "plain"}>{state}</Badge>;
 }
 
 const COLUMNS: Column<Group>[] = [

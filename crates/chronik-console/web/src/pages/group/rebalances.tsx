@@ -12,12 +12,15 @@ const STARTED = "rebalance started: ";
 /** Words in a rebalance's reason, and what they suggest. The first match among the recent reasons is shown. */
 const ADVICE: [RegExp, string][] = [
   [
-    /poll timeout|max\.poll/i,
+    /poll timeout|max\.poll|did not revoke/i,
     "A consumer takes longer than max.poll.interval.ms for a batch: raise that setting, or lower max.poll.records.",
   ],
-  [/timed out/, "A consumer stops sending heartbeats: check for crashes and long pauses, or raise session.timeout.ms."],
   [
-    /^members left/,
+    /timed out/,
+    "A consumer stops sending heartbeats: check for crashes and long pauses, or raise the session timeout.",
+  ],
+  [
+    /^members left|^member .* left/,
     "Consumers keep leaving: check for restarts, and for batches that take longer than max.poll.interval.ms.",
   ],
   [/new member/, "Consumers keep joining, which is normal while an application starts or scales out."],
