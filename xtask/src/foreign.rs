@@ -17,6 +17,7 @@ pub(crate) fn ready() -> bool {
         "go/sarama",
         "go/oldsarama",
         "go/kafkago",
+        "go/franzgroups",
         "go/secured",
         "go/transactions",
         "kafka_python_own/installed.txt",
@@ -63,6 +64,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
             "./oldsarama",
             "./kafkago",
             "./franz",
+            "./franzgroups",
             "./secured",
             "./transactions",
         ])

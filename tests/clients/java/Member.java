@@ -9,6 +9,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -40,7 +41,7 @@ public class Member {
         TopicPartition place = new TopicPartition(words.path("topic").asText(), words.path("partition").asInt());
         switch (command) {
             case "join":
-                join(bootstrap, words.path("group").asText(), place.topic());
+                join(bootstrap, words.path("group").asText(), place.topic(), words.path("strategy").asText());
                 return null;
             case "owned":
                 read();
@@ -71,16 +72,21 @@ public class Member {
         }
     }
 
-    private static void join(String bootstrap, String group, String topic) {
-        Map<String, Object> config = Map.of(
+    /** With a protocol, "classic" or "consumer", the member commits automatically. */
+    private static void join(String bootstrap, String group, String topic, String protocol) {
+        Map<String, Object> config = new HashMap<>(Map.of(
             "bootstrap.servers", bootstrap,
             "group.id", group,
-            "enable.auto.commit", "false",
+            "enable.auto.commit", String.valueOf(!protocol.isEmpty()),
             "auto.offset.reset", "earliest",
-            "session.timeout.ms", "6000",
-            "heartbeat.interval.ms", "300",
             "fetch.max.wait.ms", "200",
-            "metadata.max.age.ms", "1000");
+            "metadata.max.age.ms", "1000"));
+        if (protocol.equals("consumer")) {
+            config.put("group.protocol", protocol);
+        } else {
+            config.put("session.timeout.ms", protocol.isEmpty() ? "6000" : "45000");
+            config.put("heartbeat.interval.ms", "300");
+        }
         consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(List.of(topic));
     }

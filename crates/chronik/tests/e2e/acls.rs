@@ -3,6 +3,7 @@
 //! Every client is `User:ANONYMOUS`. The administrator connects from 127.0.0.1 and has ACLs for
 //! everything; the client under test connects from 127.0.0.2.
 
+mod consumer_protocol;
 mod every_api;
 mod rows;
 

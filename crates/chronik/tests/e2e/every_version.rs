@@ -458,6 +458,20 @@ async fn ask_groups(
         crate::wire::txn_offset_request("none", (7, 0), "g", (TOPIC, 1))
     })
     .await;
+    ask_all(c, a, asked, |_| m::ConsumerGroupHeartbeatRequest {
+        group_id: "new".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 30_000,
+        subscribed_topic_names: Some(vec![TOPIC.into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    })
+    .await;
+    ask_all(c, a, asked, |_| m::ConsumerGroupDescribeRequest {
+        group_ids: vec!["new".into(), "g".into(), "none".into()],
+        include_authorized_operations: true,
+    })
+    .await;
     ask_all(c, a, asked, |_| m::ListGroupsRequest::default()).await;
     ask_all(c, a, asked, |_| m::OffsetDeleteRequest {
         group_id: "g".into(),

@@ -2,6 +2,7 @@
 //! is to be seen.
 
 mod command;
+mod consumer_protocol;
 mod damage;
 
 use bytes::Bytes;

@@ -407,6 +407,23 @@ fn groups(t: &mut Table, fixture: &Fixture) {
         &[group(Describe)],
         with!(DescribeGroupsRequest { groups: vec![id()] }),
     );
+    t.add(
+        1,
+        &[group(Read), topic(Describe)],
+        with!(ConsumerGroupHeartbeatRequest {
+            group_id: id(),
+            member_id: "unknown".into(),
+            member_epoch: 1,
+            subscribed_topic_names: Some(vec![TOPIC.into()])
+        }),
+    );
+    t.add(
+        1,
+        &[group(Describe)],
+        with!(ConsumerGroupDescribeRequest {
+            group_ids: vec![id()]
+        }),
+    );
     let visible = hidden(&[(Cluster, Describe), (Group, Describe)]);
     t.add_listing(4, &[visible], m::ListGroupsRequest::default(), |all| {
         !all.groups.is_empty()
