@@ -60,6 +60,8 @@ pub(crate) struct ConsumerGroup {
     topics_checked: Option<u64>,
     /// For stored regular expressions: when each was last matched, and with which metadata version.
     matched: BTreeMap<Str, (Instant, u64)>,
+    /// Whether its events tell of a rebalance that has not ended.
+    is_rebalancing: bool,
     pub(crate) events: Events,
 }
 
@@ -75,6 +77,7 @@ pub(crate) struct Outcome {
     /// The member whose session starts again.
     member: Option<Str>,
     rebalance_timer: RebalanceTimer,
+    is_rebalancing: Option<bool>,
     topics_checked: Option<u64>,
     /// A regular expression that was matched, with the metadata version.
     matched: Option<(Str, u64)>,
@@ -110,6 +113,7 @@ impl ConsumerGroup {
             state: State::default(),
             topics_checked: None,
             matched: BTreeMap::new(),
+            is_rebalancing: false,
             events,
         }
     }
@@ -234,6 +238,7 @@ impl ConsumerGroup {
             }
         }
         self.topics_checked = outcome.topics_checked.or(self.topics_checked);
+        self.is_rebalancing = outcome.is_rebalancing.unwrap_or(self.is_rebalancing);
         if let Some((pattern, version)) = outcome.matched
             && let Some((pattern, _)) = self.state.patterns.get_key_value(&pattern)
         {

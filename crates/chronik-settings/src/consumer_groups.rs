@@ -16,7 +16,6 @@ const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 const SESSION_TIMEOUT: &str = "group.consumer.session.timeout.ms";
-const HEARTBEAT_INTERVAL: &str = "group.consumer.heartbeat.interval.ms";
 
 pub(crate) const SETTINGS: &[Setting] = &[
     plain(
@@ -62,7 +61,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Maximum session timeout that a consumer group can set, in milliseconds.",
     ),
     plain(
-        HEARTBEAT_INTERVAL,
+        "group.consumer.heartbeat.interval.ms",
         "5000",
         POSITIVE,
         "Heartbeat interval of the members of consumer groups, in milliseconds.",
@@ -118,10 +117,6 @@ pub struct ConsumerGroupConfig {
 
 impl ConsumerGroupConfig {
     pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
-        if read.millis(HEARTBEAT_INTERVAL)? >= read.millis(SESSION_TIMEOUT)? {
-            let problem = format!("must be greater than {HEARTBEAT_INTERVAL}");
-            return Err(read.invalid(SESSION_TIMEOUT, &problem));
-        }
         let (may_upgrade, may_downgrade) = match read.text(MIGRATION_POLICY).to_lowercase().trim() {
             "bidirectional" => (true, true),
             "upgrade" => (true, false),
@@ -213,11 +208,14 @@ mod tests {
         assert_eq!(resolve(ASSIGNORS, classes).unwrap().assignors, ["range"]);
         assert!(!resolve(MIGRATION_POLICY, "UPGRADE").unwrap().may_downgrade);
         assert!(!resolve(PROTOCOLS, "classic,share").unwrap().is_enabled);
+        assert_eq!(
+            resolve(SESSION_TIMEOUT, "5s").unwrap().millis[SESSION_TIMEOUT],
+            5_000
+        );
         for (name, value, problem) in [
             (ASSIGNORS, "sticky", "must be a list of uniform and range"),
             (MIGRATION_POLICY, "both", "must be one of"),
             (PROTOCOLS, "classic,consumers", "must be a list of"),
-            (SESSION_TIMEOUT, "5000", "must be greater than"),
         ] {
             assert!(resolve(name, value).unwrap_err().starts_with(problem));
         }

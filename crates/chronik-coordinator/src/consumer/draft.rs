@@ -28,6 +28,7 @@ pub(super) struct Draft<'a> {
     /// Whether the stored hash is that of the current metadata.
     are_topics_checked: bool,
     has_new_member: bool,
+    was_rebalancing: bool,
     undo: Vec<Change>,
 }
 
@@ -52,6 +53,7 @@ impl ConsumerGroup {
             outcome: of_group(),
             reason: None,
             has_new_member: false,
+            was_rebalancing: self.is_rebalancing,
             undo: Vec::new(),
         };
         let result = decide(&mut draft).and_then(|value| {
@@ -83,6 +85,7 @@ impl Draft<'_> {
             let members = self.state.members.len();
             let event = format!("stable: all {members} members have their assignment");
             self.outcome.events.push(event);
+            self.outcome.is_rebalancing = Some(false);
         }
         while let Some(change) = self.undo.pop() {
             self.state.apply(change);
@@ -104,7 +107,12 @@ impl Draft<'_> {
             return Ok(());
         }
         let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise chronik.memory.budget.bytes.";
-        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+        // Clients treat the first as fatal, which must not stop a running application.
+        let code = match self.has_new_member {
+            true => ErrorCode::GroupMaxSizeReached,
+            false => ErrorCode::CoordinatorNotAvailable,
+        };
+        Err(Refusal::new(code, message))
     }
 
     pub(super) fn needs_rebalance(&mut self, reason: impl FnOnce() -> String) {
@@ -266,13 +274,18 @@ impl Draft<'_> {
         let epoch = self.state.epoch().max(self.state.assignment_epoch());
         let epoch = epoch.saturating_add(1);
         self.write(Change::GroupEpoch(Some(GroupEpoch { epoch, topics_hash })));
+        self.outcome.is_rebalancing = Some(!self.state.members.is_empty());
         if self.state.members.is_empty() {
             // The retention of the offsets counts from this time.
             let at = self.now.wall;
             self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
             self.outcome.events.push("the group is empty".to_owned());
         } else {
-            let event = format!("rebalance started: {reason}");
+            // Members that start together count as one rebalance, as in a classic group.
+            let event = match self.was_rebalancing {
+                true => format!("rebalance continues: {reason}"),
+                false => format!("rebalance started: {reason}"),
+            };
             self.outcome.events.push(event);
         }
     }

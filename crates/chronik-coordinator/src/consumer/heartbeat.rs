@@ -38,7 +38,7 @@ impl ConsumerGroup {
         let (reply, mut outcome) = match self.pattern_to_match(sh, now, beat) {
             Some(reply) => (reply, Outcome::default()),
             None => {
-                let (response, outcome) = self.draft(sh, now, |draft| {
+                let (response, mut outcome) = self.draft(sh, now, |draft| {
                     if let Some(group) = replaced {
                         draft.upgrade(group)?;
                     }
@@ -48,6 +48,10 @@ impl ConsumerGroup {
                     }
                 });
                 let response = response.unwrap_or_else(Response::from);
+                if response.error_code == ErrorCode::CoordinatorNotAvailable.code() {
+                    // A member that waits for memory keeps its session.
+                    outcome.member = Some(beat.member.clone());
+                }
                 (Reply::ConsumerHeartbeat(response), outcome)
             }
         };

@@ -256,6 +256,34 @@ fn members_are_bounded_by_the_group_size_and_by_the_memory_budget() {
 }
 
 #[test]
+fn a_member_whose_partitions_exceed_the_budget_waits_and_keeps_its_session() {
+    let mut bench = start(Settings {
+        room: Arc::new(CoordinatorMemory::new(20_000)),
+        ..Settings::default()
+    });
+    bench.beat(join("a"));
+    bench.set_cluster([1_000, 0, 0], Duration::ZERO);
+    for _ in 0..2 {
+        assert_eq!(bench.beat(beat("a", 2)), "COORDINATOR_NOT_AVAILABLE");
+        bench.pass(seconds(30));
+    }
+    bench.set_cluster([5, 0, 0], Duration::ZERO);
+    assert_eq!(bench.beat(beat("a", 2)), "3 [0, 1, 2, 3, 4]");
+}
+
+#[test]
+fn members_that_join_during_a_rebalance_start_no_other() {
+    let mut bench = start(Settings::default());
+    for member in ["a", "b", "c", "d"] {
+        bench.beat(join(member));
+    }
+    let events = bench.transcript();
+    let count = |what: &str| events.matches(what).count();
+    assert_eq!(count("rebalance started"), 2, "{events}");
+    assert_eq!(count("rebalance continues: new member"), 2, "{events}");
+}
+
+#[test]
 fn admin_requests_know_the_type_of_a_group() {
     let mut bench = start(Settings::default());
     bench.stable_pair(with_instance(join("b")));

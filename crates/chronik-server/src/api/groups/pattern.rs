@@ -52,21 +52,26 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
         // The work holds the permit, because it goes on when the client disconnects.
         let _permit = permit;
         let (clock, image) = (&context.node.env.clock, context.node.image());
-        let (regex, deadline) = (compile(&pattern)?, clock.now() + TIME_MAX);
+        let regex = compile(&pattern).map_err(|why| {
+            let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
+            Refusal::new(ErrorCode::InvalidRegularExpression, message)
+        })?;
+        let deadline = clock.now() + TIME_MAX;
         let mut topics = Vec::new();
         for topic in context.visible_topics(&image) {
             if clock.now() > deadline {
-                return Err(format!("matching all topics takes more than {TIME_MAX:?}"));
+                // Retriable, because the cause may be a busy machine.
+                let message = format!(
+                    "Matching the topics took more than {TIME_MAX:?}. If this persists, simplify the regular expression."
+                );
+                return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message));
             }
             let name = topic.name.as_str();
             topics.extend(regex.is_match(name.as_bytes()).then(|| Str::from(name)));
         }
         Ok(topics)
     });
-    matched.await.map_err(|why: String| {
-        let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
-        Refusal::new(ErrorCode::InvalidRegularExpression, message)
-    })
+    matched.await
 }
 
 /// Compiles an expression that must match a whole name. Classes are ASCII, as in RE2.
