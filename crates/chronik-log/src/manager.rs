@@ -59,13 +59,26 @@ pub struct Progress {
     /// Logs recovered.
     pub logs_done: AtomicU64,
     step: Mutex<String>,
+    /// The partitions that are being recovered, in the order in which they were begun.
+    partitions: Mutex<Vec<String>>,
 }
 
 impl Progress {
     /// What recovery is doing, for the node's log.
     #[must_use]
     pub fn step(&self) -> String {
-        self.step.lock().clone()
+        match self.partitions.lock().first() {
+            Some(slowest) => format!("partition {slowest}"),
+            None => self.step.lock().clone(),
+        }
+    }
+
+    fn while_recovering<T>(&self, partition: String, work: impl FnOnce() -> T) -> T {
+        self.partitions.lock().push(partition.clone());
+        let result = work();
+        self.partitions.lock().retain(|other| *other != partition);
+        self.logs_done.fetch_add(1, Ordering::Relaxed);
+        result
     }
 
     fn begin(&self, step: impl Into<String>) {

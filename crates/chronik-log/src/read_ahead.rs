@@ -9,7 +9,7 @@ use chronik_io::fs::File;
 
 /// How far a scan asks the kernel to read ahead.
 pub(crate) const READ_AHEAD_BYTES: u64 = 4 << 20;
-/// Linux shortens a longer request to the device's read-ahead size, whose default this is.
+/// The least that is requested at a time.
 const STEP: u64 = 128 << 10;
 
 /// Up to where one file was requested.
@@ -22,9 +22,10 @@ impl ReadAhead {
     /// Requests the part of `range` that has not been requested yet.
     pub(crate) fn request(&mut self, file: &dyn File, range: Range<u64>) {
         self.end = self.end.max(range.start);
-        while self.end < range.end {
-            file.will_need(self.end, STEP);
-            self.end += STEP;
+        if self.end < range.end {
+            let len = (range.end - self.end).next_multiple_of(STEP);
+            file.will_need(self.end, len);
+            self.end += len;
         }
     }
 }

@@ -230,9 +230,13 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn will_need(&self, offset: u64, len: u64) {
-        let len = std::num::NonZeroU64::new(len);
-        // A hint that is not taken costs nothing.
-        let _ = rustix::fs::fadvise(&self.fd, offset, len, rustix::fs::Advice::WillNeed);
+        /// Linux shortens a longer request to the device's read-ahead size, whose default this is.
+        const STEP: u64 = 128 << 10;
+        for done in (0..len.div_ceil(STEP)).map(|step| step * STEP) {
+            let len = std::num::NonZeroU64::new(STEP.min(len - done));
+            // A hint that is not taken costs nothing.
+            let _ = rustix::fs::fadvise(&self.fd, offset + done, len, rustix::fs::Advice::WillNeed);
+        }
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {

@@ -17,6 +17,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_io::fs::OpenMode;
+use chronik_io::sync::Mutex;
+use chronik_io::task::map_in_parallel;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 use chronik_variants::BrokenVariant;
 
@@ -454,6 +456,16 @@ impl PartitionLog {
             bases.push(last);
             bases.sort_unstable();
         }
+        // The segments are independent, and with a cold page cache each costs several waits for the disk.
+        let threads = shared.options.recovery_threads.min(bases.len() / 2);
+        let closed: Vec<_> = bases.extract_if(.., |base| *base < last).collect();
+        let open = |base: &Offset| Segment::open(shared, &self.dir, *base, now.as_millis());
+        for mut segment in map_in_parallel(&closed, threads, open)? {
+            if cut_below {
+                segment.count_as_lent();
+            }
+            state.segments.push_back(segment);
+        }
         for base in bases {
             if base > last {
                 let segment = self.open_untrusted(base, now)?;
@@ -461,22 +473,18 @@ impl PartitionLog {
                 state.names_dirty = true;
                 continue;
             }
-            let mut segment = if base == last && point.position == 0 {
+            if point.position == 0 {
                 let path = self.dir.join(file_name(base, ".log"));
                 state.names_dirty = true;
                 disk.open(&path, OpenMode::CreateOrOpen)
                     .map_err(|e| FileError::new("open", &path, e))?;
-                Segment::open(shared, &self.dir, base, now.as_millis())?
-            } else {
-                Segment::open(shared, &self.dir, base, now.as_millis())?
-            };
+            }
+            let mut segment = open(&base)?;
             if cut_below {
                 // What was appended after the truncation is cut off with it.
                 segment.count_as_lent();
             }
-            if base == last {
-                segment = self.cut_at_point(segment, found, keeps_tail)?;
-            }
+            let segment = self.cut_at_point(segment, found, keeps_tail)?;
             state.segments.push_back(segment);
         }
         // A truncation that is still to be redone may have removed it already.
@@ -519,9 +527,11 @@ impl PartitionLog {
             );
         }
         let count = state.segments.len();
-        for (at, segment) in state.segments.iter_mut().enumerate() {
-            self.reload_timestamps(segment, at + 1 == count)?;
-        }
+        let segments = state.segments.iter_mut().map(Mutex::new);
+        let segments: Vec<_> = segments.enumerate().collect();
+        map_in_parallel(&segments, threads, |(at, segment)| {
+            self.reload_timestamps(&mut segment.lock(), at + 1 == count)
+        })?;
         Ok(())
     }
 

@@ -216,6 +216,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     };
     let fresh = Mutex::new(Fresh::new(shared, position, keeps_operations));
 
+    progress.begin("recovering the logs");
     let threads = shared.options.recovery_threads;
     let outcomes = map_in_parallel(&found, threads, |(id, found, loss)| {
         let key = PartitionKey {
@@ -223,12 +224,11 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             topic_id: id.topic_id,
             partition: id.partition,
         };
-        progress.begin(format!("partition {}", key.topic_partition()));
-        let outcome = match loss {
+        let name = key.topic_partition().to_string();
+        let outcome = progress.while_recovering(name, || match loss {
             Some(loss) => Err(Failed::Lost(loss.clone())),
             None => recover_log(shared, &key, found, &scanned, &fresh, *id),
-        };
-        progress.logs_done.fetch_add(1, Ordering::Relaxed);
+        });
         match outcome {
             Ok(log) => Ok(Ok(Arc::new(log))),
             Err(Failed::Lost(loss)) => Ok(Err((key, loss))),

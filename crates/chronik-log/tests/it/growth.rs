@@ -381,10 +381,15 @@ async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next
         logs.iter().map(|log| read_all(log)).collect::<Vec<_>>()
     };
     for partition in 0..40 {
-        let log = manager.create(key("t", partition), CLASSES[0], LogConfig::default());
+        let log = manager.create(key("t", partition), CLASSES[0], segments_of(1024));
         let log = log.unwrap();
-        for n in 0..3 {
-            write(&log, partition + 1, &[n; 3]);
+        // The first log has enough segments for several threads.
+        for n in 0..if partition == 0 { 60 } else { 3 } {
+            write(&log, partition + 1, &[n; 300]);
+        }
+        if partition == 0 {
+            manager.flush().await;
+            manager.checkpoint().await.unwrap();
         }
     }
     manager.flush().await;
