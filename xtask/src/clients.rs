@@ -23,12 +23,15 @@ const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
 /// prompt retention and compaction, and what kafka-python's own tests want.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("log.cleaner.backoff.ms", "500"),
     ("log.retention.check.interval.ms", "1000"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.min.session.timeout.ms", "1000"),
     ("group.consumer.min.heartbeat.interval.ms", "100"),
+    ("group.share.min.heartbeat.interval.ms", "100"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.streams.min.heartbeat.interval.ms", "100"),
     ("num.partitions", "4"),
 ];
 

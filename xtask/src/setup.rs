@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The release of Kafka whose tools and broker the suites use; `tests/clients/pom.xml` pins the jars.
-pub(crate) const KAFKA_VERSION: &str = "4.3.1";
+pub(crate) const KAFKA_VERSION: &str = "4.4.0";
 
 /// Selects another release for `cargo xtask kafka`, once [`kafka_release`] has installed it.
 pub(crate) const KAFKA_VERSION_VARIABLE: &str = "XTASK_KAFKA_VERSION";

@@ -15,8 +15,9 @@ use crate::router::{Target, open_connection};
 use crate::{Limit, Options};
 
 /// The first `metadata.version` of each Kafka release, newest first.
-const KAFKA_RELEASES: [(i16, &str); 12] = [
-    (31, "newer than 4.3"),
+const KAFKA_RELEASES: [(i16, &str); 13] = [
+    (34, "newer than 4.4"),
+    (31, "4.4"),
     (30, "4.3"),
     (28, "4.2"),
     (26, "4.1"),
@@ -41,6 +42,7 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
         let request = ApiVersionsRequest {
             client_software_name: "chronik-bench".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
         };
         let version = version(&connection.ask(&request).await?);
         if !versions.contains(&version) {

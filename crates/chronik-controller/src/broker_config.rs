@@ -1,4 +1,4 @@
-//! Broker configurations: every one that Kafka 4.3 has, in the table `broker_config.tsv`.
+//! Broker configurations: every one that Kafka 4.4 has, in the table `broker_config.tsv`.
 //!
 //! ```text
 //! name, type, default (null: none), legal values, mode, sensitive, effect here, meaning

@@ -267,13 +267,15 @@ const REASONS: &[(&str, &str)] = &[
         "sasl",
         "a node is never a SASL client; nodes authenticate each other with the cluster secret",
     ),
-    ("share", "share groups are not supported yet"),
+    (
+        "share",
+        "share state is stored with its group in __consumer_offsets",
+    ),
     ("shutdown", "controlled shutdown is always enabled"),
     (
         "sockets",
         "the operating system sizes socket buffers, and the listen backlog is fixed",
     ),
-    ("streams", "streams groups are not supported yet"),
     (
         "threads",
         "all work shares one thread pool with a thread per CPU core",

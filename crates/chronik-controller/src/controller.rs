@@ -91,8 +91,8 @@ pub struct ControllerSettings {
     pub node: NodeId,
     /// The features that its software supports.
     pub features: Vec<SupportedFeature>,
-    /// The `group.consumer.*.ms` settings, which are the defaults and limits of group configurations.
-    pub group_millis: BTreeMap<String, u64>,
+    /// The numeric settings of the group protocols, which are the defaults and limits of group configurations.
+    pub group_limits: BTreeMap<String, u64>,
 }
 
 impl Default for ControllerSettings {
@@ -105,7 +105,7 @@ impl Default for ControllerSettings {
             partitions_per_node_max: usize::MAX,
             node: NodeId::new(0),
             features: Vec::new(),
-            group_millis: BTreeMap::new(),
+            group_limits: BTreeMap::new(),
         }
     }
 }

@@ -1,6 +1,8 @@
-//! Configurations of groups and of client metrics subscriptions, as Kafka 4.3 has them.
+//! Configurations of groups and of client metrics subscriptions, as Kafka 4.4 has them.
 //!
-//! They are validated, stored and described here. The group coordinator applies those of consumer groups.
+//! They are validated, stored and described here; the nodes apply them.
+
+use std::time::Duration;
 
 use chronik_types::ErrorCode;
 
@@ -26,7 +28,10 @@ impl GroupConfig {
     /// The broker configuration that gives groups their default.
     #[must_use]
     pub fn broker_synonym(&self) -> Option<&'static str> {
-        broker_config(&format!("group.{}", self.name)).map(|row| row.name)
+        match self.name {
+            ASSIGNOR => Some("group.streams.assignors"),
+            name => broker_config(&format!("group.{name}")).map(|row| row.name),
+        }
     }
 }
 
@@ -50,6 +55,10 @@ const fn at_least(min: f64) -> Bounds {
     Bounds::Range(Some(min), None)
 }
 
+/// The name of a share group's dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const ASSIGNOR: &str = "streams.assignor.name";
+
 use Bounds::{Any, OneOf};
 use ConfigType::{Boolean, Int, List, String as Text};
 
@@ -62,6 +71,10 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         "Heartbeat interval of the members of a consumer group, in milliseconds."),
     row("consumer.session.timeout.ms", Int, "45000", at_least(1.0),
         "Time without a heartbeat after which a member of a consumer group is removed, in milliseconds."),
+    row("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any,
+        "Whether a dead letter has the key and value of its record, and not only the headers that locate it."),
+    row(DEAD_LETTER_TOPIC, Text, "", Any,
+        "Topic that receives the records that a share group rejects or fails to process."),
     row("share.assignment.interval.ms", Int, "1000", at_least(0.0),
         "Minimum time between assignments of a share group, in milliseconds."),
     row("share.auto.offset.reset", Text, "latest", Any,
@@ -82,12 +95,16 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         "Time without a heartbeat after which a member of a share group is removed, in milliseconds."),
     row("streams.assignment.interval.ms", Int, "1000", at_least(0.0),
         "Minimum time between assignments of a streams group, in milliseconds."),
+    row(ASSIGNOR, Text, "sticky", OneOf("sticky"),
+        "Task assignor of a streams group."),
     row("streams.heartbeat.interval.ms", Int, "5000", at_least(1.0),
         "Heartbeat interval of the members of a streams group, in milliseconds."),
     row("streams.initial.rebalance.delay.ms", Int, "3000", at_least(0.0),
         "How long a streams group's first rebalance waits for members, in milliseconds."),
     row("streams.num.standby.replicas", Int, "0", at_least(0.0),
         "Number of standby replicas of each task."),
+    row("streams.rack.aware.assignment.tags", List, "", Any,
+        "Client tags over whose values the standby replicas of a task are spread."),
     row("streams.session.timeout.ms", Int, "45000", at_least(1.0),
         "Time without a heartbeat after which a member of a streams group is removed, in milliseconds."),
 ];
@@ -126,12 +143,7 @@ pub fn group_config(name: &str) -> Option<&'static GroupConfig> {
 /// Whether a configuration of a group does something here; `None` for a name that is in no table.
 #[must_use]
 pub fn group_effect(name: &str) -> Option<Effect> {
-    // The kind of group that it is for begins the name.
-    let (kind, _) = group_config(name)?.name.split_once('.')?;
-    match kind {
-        "consumer" => Some(Effect::Dynamic),
-        kind => Effect::by_word(kind),
-    }
+    group_config(name).map(|_| Effect::Dynamic)
 }
 
 /// The configuration of a client metrics subscription of a name.
@@ -156,6 +168,9 @@ pub fn validate_group<'a>(
         };
         check_value(name, row.kind, row.bounds, value).or_else(invalid)?;
         check_auto_offset_reset(name, value)?;
+        if name == DEAD_LETTER_TOPIC && value.trim().starts_with("__") {
+            return invalid(format!("{name}: DLQ topic name must not start with '__'"));
+        }
     }
     for (name, value) in configs.clone() {
         check_limits(name, value, broker)?;
@@ -169,7 +184,10 @@ pub fn validate_group<'a>(
 fn check_auto_offset_reset(name: &str, value: &str) -> Result<(), ApiError> {
     let value = value.trim();
     let is_legal = matches!(value, "latest" | "earliest")
-        || value.strip_prefix("by_duration:").is_some_and(is_duration);
+        || value
+            .strip_prefix("by_duration:")
+            .and_then(parse_duration)
+            .is_some();
     if name != "share.auto.offset.reset" || is_legal {
         return Ok(());
     }
@@ -180,28 +198,28 @@ fn check_auto_offset_reset(name: &str, value: &str) -> Result<(), ApiError> {
     invalid(crate::config_def::invalid_value(name, value, &why))
 }
 
-/// Whether a text has the form of a duration of ISO 8601 that is not negative.
-fn is_duration(text: &str) -> bool {
-    let Some(rest) = text.strip_prefix('P') else {
-        return false;
-    };
+/// Reads a duration of ISO 8601 that is not negative, in days, hours, minutes and seconds.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let rest = text.strip_prefix('P')?;
     let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
-    let parts = |text: &str, units: &str| {
-        let mut number = String::new();
-        let mut units = units.chars();
-        for c in text.chars() {
-            if c.is_ascii_digit() || c == '.' {
-                number.push(c);
-            } else if number.parse::<f64>().is_ok() && units.any(|unit| unit == c) {
-                number.clear();
-            } else {
-                return false;
+    let seconds = |mut text: &str, units: &[(char, f64)]| {
+        let mut sum = 0.0;
+        for (unit, seconds) in units {
+            if let Some((number, rest)) = text.split_once(*unit) {
+                let is_plain = number.chars().all(|c| c.is_ascii_digit() || c == '.');
+                sum += number.parse::<f64>().ok().filter(|_| is_plain)? * seconds;
+                text = rest;
             }
         }
-        number.is_empty()
+        text.is_empty().then_some(sum)
     };
-    let is_empty = days.is_empty() && time.is_empty();
-    !is_empty && !rest.ends_with('T') && parts(days, "D") && parts(time, "HMS")
+    if rest.is_empty() || rest.ends_with('T') {
+        return None;
+    }
+    let time = seconds(time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)])?;
+    let total = seconds(days, &[('D', 86_400.0)])? + time;
+    Some(Duration::try_from_secs_f64(total).unwrap_or(Duration::MAX))
 }
 
 /// Brokers limit what groups may set: `group.KIND.min.REST` and `group.KIND.max.REST`.
@@ -214,22 +232,21 @@ fn check_limits(
         return Ok(());
     };
     let rest = rest.strip_prefix("num.").unwrap_or(rest);
-    let limit = |end: &str| -> Option<(String, i64)> {
+    let limit = |end: &str| -> Option<i64> {
         let limit = format!("group.{kind}.{end}.{rest}");
         let row = broker_config(&limit)?;
         let set = broker(&limit).and_then(|text| text.trim().parse().ok());
-        let number = set.or_else(|| row.default?.parse().ok())?;
-        Some((limit, number))
+        set.or_else(|| row.default?.parse().ok())
     };
     let Ok(number) = value.trim().parse::<i64>() else {
         return Ok(());
     };
     match (limit("min"), limit("max")) {
-        (Some((limit, min)), _) if number < min => {
-            invalid(format!("{name} must be greater than or equal to {limit}"))
-        }
-        (_, Some((limit, max))) if number > max => {
-            invalid(format!("{name} must be less than or equal to {limit}"))
+        (Some(min), Some(max)) if !(min..=max).contains(&number) => invalid(format!(
+            "{name} must be in the range {min} to {max} inclusive."
+        )),
+        (_, Some(max)) if number > max => {
+            invalid(format!("{name} must be less than or equal to {max}"))
         }
         _ => Ok(()),
     }
@@ -306,9 +323,6 @@ mod tests {
         for table in [GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
             assert!(table.is_sorted_by(|a, b| a.name < b.name));
         }
-        for row in GROUP_CONFIGS {
-            assert!(group_effect(row.name).is_some(), "{}", row.name);
-        }
         let defaults = GROUP_CONFIGS.iter().map(|row| (row.name, row.default));
         assert_eq!(validate_group(defaults, &|_| None), Ok(()));
         let defaults = CLIENT_METRICS_CONFIGS.iter();
@@ -348,13 +362,17 @@ mod tests {
 
     #[test]
     fn a_duration_has_the_form_of_iso_8601() {
-        for legal in ["PT1H", "P2D", "P1DT2H3M4.5S", "PT0.001S"] {
-            assert!(is_duration(legal), "{legal}");
+        let legal = ["PT1H", "P2D", "P1DT2H3M4.5S", "PT0.001S"];
+        for (text, millis) in legal
+            .into_iter()
+            .zip([3_600_000, 172_800_000, 93_784_500, 1])
+        {
+            assert_eq!(parse_duration(text), Some(Duration::from_millis(millis)));
         }
         for wrong in [
             "", "P", "PT", "P1DT", "1H", "PT1D", "PT1M2H", "PTH", "P1", "PT-1S",
         ] {
-            assert!(!is_duration(wrong), "{wrong}");
+            assert_eq!(parse_duration(wrong), None, "{wrong}");
         }
     }
 }

@@ -7,6 +7,7 @@
 //! Absent: assigning, which is the group leader's.
 
 use bytes::Bytes;
+use chronik_types::GroupProtocol;
 
 use crate::generated::consumer_protocol_assignment::TopicPartition;
 use crate::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -41,8 +42,9 @@ pub fn encode_assignment(topics: Vec<TopicPartition>, version: i16) -> Result<By
     Ok(e.finish().into_bytes())
 }
 
-/// A consumer group (KIP-848) in the form of DescribeGroups, with the topics that are `is_shown`.
+/// A group whose coordinator assigns, in the form of DescribeGroups, with the topics that are `is_shown`.
 pub fn as_classic_description(
+    protocol: GroupProtocol,
     group: consumer_group_describe_response::DescribedGroup,
     is_shown: impl Fn(&str) -> bool,
 ) -> DescribedGroup {
@@ -65,10 +67,10 @@ pub fn as_classic_description(
     DescribedGroup {
         group_id: group.group_id,
         group_state: group.group_state,
-        protocol_type: "consumer".into(),
+        protocol_type: protocol.name().into(),
         protocol_data: group.assignor_name,
         members: members.collect(),
-        group_type: "consumer".into(),
+        group_type: protocol.name().into(),
         ..DescribedGroup::default()
     }
 }

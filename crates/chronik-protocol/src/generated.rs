@@ -230,6 +230,8 @@ pub mod streams_group_target_assignment_member_key;
 pub mod streams_group_target_assignment_member_value;
 pub mod streams_group_target_assignment_metadata_key;
 pub mod streams_group_target_assignment_metadata_value;
+pub mod streams_group_topology_description_update_request;
+pub mod streams_group_topology_description_update_response;
 pub mod streams_group_topology_key;
 pub mod streams_group_topology_value;
 pub mod sync_group_request;
@@ -240,6 +242,8 @@ pub mod txn_offset_commit_request;
 pub mod txn_offset_commit_response;
 pub mod unregister_broker_request;
 pub mod unregister_broker_response;
+pub mod unregister_controller_request;
+pub mod unregister_controller_response;
 pub mod update_features_request;
 pub mod update_features_response;
 pub mod update_raft_voter_request;
@@ -479,6 +483,8 @@ pub use streams_group_target_assignment_member_key::StreamsGroupTargetAssignment
 pub use streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue;
 pub use streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey;
 pub use streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue;
+pub use streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
+pub use streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
 pub use streams_group_topology_key::StreamsGroupTopologyKey;
 pub use streams_group_topology_value::StreamsGroupTopologyValue;
 pub use sync_group_request::SyncGroupRequest;
@@ -489,6 +495,8 @@ pub use txn_offset_commit_request::TxnOffsetCommitRequest;
 pub use txn_offset_commit_response::TxnOffsetCommitResponse;
 pub use unregister_broker_request::UnregisterBrokerRequest;
 pub use unregister_broker_response::UnregisterBrokerResponse;
+pub use unregister_controller_request::UnregisterControllerRequest;
+pub use unregister_controller_response::UnregisterControllerResponse;
 pub use update_features_request::UpdateFeaturesRequest;
 pub use update_features_response::UpdateFeaturesResponse;
 pub use update_raft_voter_request::UpdateRaftVoterRequest;
@@ -734,6 +742,8 @@ macro_rules! for_each_message {
                     StreamsGroupTargetAssignmentMemberValue
                     StreamsGroupTargetAssignmentMetadataKey
                     StreamsGroupTargetAssignmentMetadataValue
+                    StreamsGroupTopologyDescriptionUpdateRequest
+                    StreamsGroupTopologyDescriptionUpdateResponse
                     StreamsGroupTopologyKey
                     StreamsGroupTopologyValue
                     SyncGroupRequest
@@ -744,6 +754,8 @@ macro_rules! for_each_message {
                     TxnOffsetCommitResponse
                     UnregisterBrokerRequest
                     UnregisterBrokerResponse
+                    UnregisterControllerRequest
+                    UnregisterControllerResponse
                     UpdateFeaturesRequest
                     UpdateFeaturesResponse
                     UpdateRaftVoterRequest

@@ -1,9 +1,9 @@
-//! Feature levels: what this node supports and what a new cluster is finalised at (Kafka 4.3).
+//! Feature levels: what this node supports and what a new cluster is finalised at (Kafka 4.4).
 //!
 //! Clients choose their protocols by these: a level is listed only when what it stands for works.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
-use chronik_types::{ChronikVersion, GroupVersion, TransactionVersion};
+use chronik_types::{ChronikVersion, GroupProtocol, TransactionVersion};
 
 /// A feature with the levels supported.
 pub struct Feature {
@@ -12,23 +12,33 @@ pub struct Feature {
     pub max: i16,
 }
 
-/// `metadata.version` of Kafka 4.3-IV0, from 3.3-IV3; the others come with what they stand for.
+const fn of_groups(protocol: GroupProtocol) -> Feature {
+    Feature {
+        name: protocol.feature(),
+        min: 0,
+        max: protocol.newest_level(),
+    }
+}
+
+const METADATA_VERSION: &str = "metadata.version";
+/// 4.3-IV0, the highest `metadata.version` of a node below level 7 of `chronik.version`.
+const METADATA_BEFORE_GROUPS: i16 = 30;
+
+/// `metadata.version` goes from Kafka's 3.3-IV3 to 4.4-IV2, and changes nothing in Chronik.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: ChronikVersion::NAME,
         min: ChronikVersion::Initial as i16,
         max: ChronikVersion::NEWEST as i16,
     },
+    of_groups(GroupProtocol::Consumer),
     Feature {
-        name: GroupVersion::NAME,
-        min: 0,
-        max: GroupVersion::Consumer as i16,
-    },
-    Feature {
-        name: "metadata.version",
+        name: METADATA_VERSION,
         min: 7,
-        max: 30,
+        max: 33,
     },
+    of_groups(GroupProtocol::Share),
+    of_groups(GroupProtocol::Streams),
     Feature {
         name: TransactionVersion::NAME,
         min: 0,
@@ -49,13 +59,23 @@ pub fn supported() -> Vec<SupportedFeature> {
 /// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature
 /// that this level allows.
 pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
-    let level = |feature: &Feature| match feature.name {
-        ChronikVersion::NAME => Some((feature.name.to_owned(), chronik as i16)),
-        TransactionVersion::NAME if chronik < ChronikVersion::Transactions => None,
-        GroupVersion::NAME if chronik < GroupVersion::NEEDS => None,
-        name => Some((name.to_owned(), feature.max)),
-    };
+    let level = |it: &Feature| Some((it.name.to_owned(), it.newest_at(chronik as i16)?));
     SUPPORTED.iter().filter_map(level).collect()
+}
+
+impl Feature {
+    /// The highest level that goes with a level of `chronik.version`; `None` if it must stay off.
+    pub fn newest_at(&self, chronik: i16) -> Option<i16> {
+        match self.name {
+            ChronikVersion::NAME => Some(chronik),
+            _ if chronik >= GroupProtocol::NEEDS as i16 => Some(self.max),
+            METADATA_VERSION => Some(METADATA_BEFORE_GROUPS),
+            TransactionVersion::NAME if chronik >= ChronikVersion::Transactions as i16 => {
+                Some(self.max)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Whether this node works at the levels of a cluster, which registers no other.

@@ -10,10 +10,10 @@ pub mod advertised;
 pub mod authorization;
 pub mod broker;
 mod cluster;
-mod consumer_groups;
 mod endpoint;
 mod entry_points;
 pub mod features;
+mod groups;
 pub mod in_force;
 pub mod internal_topics;
 mod listeners;
@@ -45,9 +45,9 @@ use chronik_controller::topic_config::Effect;
 pub use access::{HttpClient, HttpLogin};
 pub use cluster::ANY_NODE;
 pub use cluster::Voter;
-pub use consumer_groups::ConsumerGroupConfig;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use entry_points::EntryPoint;
+pub use groups::{GroupProtocolConfig, OfGroup};
 pub use listeners::parse_protocol_map;
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::{GroupConfig, NodeConfig};
@@ -273,7 +273,7 @@ const fn plain(
 /// The parts of the table.
 const PARTS: &[&[Setting]] = &[
     GENERAL,
-    consumer_groups::SETTINGS,
+    groups::SETTINGS,
     transactions::SETTINGS,
     quotas::SETTINGS,
     tls::SETTINGS,

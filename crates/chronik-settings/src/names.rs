@@ -120,15 +120,13 @@ mod tests {
             why(Scope::Broker, "num.io.thread"),
             why(Scope::Broker, "nonsense"),
             why(Scope::Topic, "preallocate"),
-            why(Scope::Group, "share.session.timeout.ms"),
         ];
         expect_test::expect![[r#"
             all work shares one thread pool with a thread per CPU core
             it configures the TLS implementation of Java
             unknown setting; did you mean num.io.threads?
             unknown setting; `chronik config describe --broker ID --all` lists them
-            appends are synced through the journal, whose files are always preallocated
-            share groups are not supported yet"#]]
+            appends are synced through the journal, whose files are always preallocated"#]]
         .assert_eq(&told.join("\n"));
         for (scope, name) in [
             (Scope::Broker, "log.retention.ms"),

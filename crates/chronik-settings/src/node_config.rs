@@ -14,7 +14,7 @@ use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityPr
 use super::{InternalTls, SessionTiming, TransactionConfig, Voter};
 
 use super::cluster::check_secret;
-use super::consumer_groups::ConsumerGroupConfig;
+use super::groups::GroupProtocolConfig;
 use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
 use super::quotas::QuotaWindows;
@@ -105,8 +105,10 @@ pub struct NodeConfig {
     pub fetch_sessions_max: usize,
     /// `offsets.*`, `offset.*` and `group.*`
     pub groups: GroupConfig,
-    /// Groups of the consumer protocol.
-    pub consumer_groups: ConsumerGroupConfig,
+    /// Consumer, share and Streams groups.
+    pub group_protocols: GroupProtocolConfig,
+    /// `telemetry.max.bytes`
+    pub telemetry_bytes_max: usize,
     /// `transaction.*` and `transactional.*`
     pub transactions: TransactionConfig,
     /// `chronik.memory.budget.bytes`; `None` is chosen at start.
@@ -306,7 +308,8 @@ impl NodeConfig {
             fetch_bytes_max: read.parsed("fetch.max.bytes")?,
             fetch_sessions_max: read.parsed("max.incremental.fetch.session.cache.slots")?,
             groups: read.groups()?,
-            consumer_groups: ConsumerGroupConfig::read(&read)?,
+            group_protocols: GroupProtocolConfig::read(&read)?,
+            telemetry_bytes_max: read.parsed("telemetry.max.bytes")?,
             transactions: TransactionConfig::read(&read)?,
             memory_budget_bytes: Some(read.parsed("chronik.memory.budget.bytes")?)
                 .filter(|bytes| *bytes > 0),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config, is_listed_only_when_set};
-use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, group_effect};
+use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 use chronik_controller::topic_config::{Effect, TOPIC_CONFIGS};
 
 use super::{Kind, SETTINGS, Setting, is_kept_by_cluster};
@@ -51,7 +51,7 @@ file, and `chronik config describe` shows the current values and their sources.
 
 ## Node settings
 
-"Live" says whether `chronik config set` changes the setting without a restart. Where Kafka 4.3.1 has a different
+"Live" says whether `chronik config set` changes the setting without a restart. Where Kafka 4.4.0 has a different
 default, it follows in parentheses.
 "#;
 
@@ -83,7 +83,7 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
 const CLUSTER: &str = "Node, listeners and cluster membership";
 const REPLICATION: &str = "Replication, failover and leader election";
 const LOGS: &str = "Topic defaults, retention and compaction";
-const GROUPS: &str = "Consumer groups and offsets";
+const GROUPS: &str = "Groups and offsets";
 const TRANSACTIONS: &str = "Transactions";
 const SECURITY: &str = "Security";
 const RESOURCES: &str = "Connections, memory, disk and throttles";
@@ -114,11 +114,13 @@ fn heading(name: &str) -> &'static str {
         || starts(&["follower.", "chronik.moves.", "chronik.auto."])
     {
         REPLICATION
-    } else if starts(&["group.", "offset"]) {
+    } else if starts(&["group.", "offset", "errors."]) {
         GROUPS
     } else if starts(&["transaction"]) {
         TRANSACTIONS
-    } else if starts(&["chronik.", "connections.", "socket."]) || name.contains("fetch.") {
+    } else if starts(&["chronik.", "connections.", "socket.", "telemetry."])
+        || name.contains("fetch.")
+    {
         RESOURCES
     } else {
         LOGS
@@ -242,15 +244,25 @@ fn topics() -> String {
 
 fn groups() -> String {
     let mut text = "\n## Group settings\n\n\
-        These apply to [groups of the consumer protocol](consumer-groups.md#timeouts), from each member's next heartbeat.\n\n\
+        These apply to [consumer](consumer-groups.md#timeouts), [share](share-groups.md) and [Streams](streams-groups.md) groups, from each member's next request.\n\n\
         | Name | Default | Inherits | Description |\n|---|---|---|---|\n"
         .to_owned();
-    let effective = GROUP_CONFIGS.iter();
-    for config in effective.filter(|config| group_effect(config.name) == Some(Effect::Dynamic)) {
+    for config in GROUP_CONFIGS {
+        let inherited = config.broker_synonym().map(|name| format!("`{name}`"));
         text += &format!(
-            "| `{0}` | `{1}` | `group.{0}` | {2} |\n",
-            config.name, config.default, config.doc,
+            "| `{}` | {} | {} | {} |\n",
+            config.name,
+            default(config.name, config.default, config.doc),
+            inherited.unwrap_or_default(),
+            config.doc,
         );
+    }
+    text += "\n## Client metrics subscriptions\n\n\
+        They select the [metrics that clients push](console.md#client-metrics).\n\n\
+        | Name | Default | Description |\n|---|---|---|\n";
+    for config in CLIENT_METRICS_CONFIGS {
+        let default = default(config.name, config.default, config.doc);
+        text += &format!("| `{}` | {default} | {} |\n", config.name, config.doc);
     }
     text
 }
@@ -258,19 +270,10 @@ fn groups() -> String {
 fn no_effect() -> String {
     let brokers = BROKER_CONFIGS.iter().map(|c| (c.name, c.effect));
     let topics = TOPIC_CONFIGS.iter().map(|c| (c.name, c.effect()));
-    let groups = GROUP_CONFIGS.iter();
-    let groups = groups.filter_map(|c| Some((c.name, group_effect(c.name)?)));
-    let not_collected = Effect::None("client metrics are not collected");
-    let client_metrics = CLIENT_METRICS_CONFIGS.iter();
     [
         WITHOUT_EFFECT,
         &by_reason("Broker", brokers),
         &by_reason("Topic", topics),
-        &by_reason("Group", groups),
-        &by_reason(
-            "Client metrics",
-            client_metrics.map(|c| (c.name, not_collected)),
-        ),
     ]
     .concat()
 }

@@ -19,6 +19,8 @@ pub struct ProduceConfig {
     pub min_isr: MinIsr,
     /// `max.message.bytes`
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`
+    pub max_decompressed_record_bytes: usize,
     /// Whether `cleanup.policy` has `compact`.
     pub keys_required: bool,
     /// Whether `message.timestamp.type` is `LogAppendTime`.
@@ -201,6 +203,8 @@ pub fn produce_rules(
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
+        max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())
+            .unwrap_or(usize::MAX),
         keys_required: read.has_policy("compact"),
         log_append_time: read.log_append_time(),
         timestamps: TimestampBounds {

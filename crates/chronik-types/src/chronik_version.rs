@@ -23,13 +23,15 @@ pub enum ChronikVersion {
     /// - The console's requests for a node's history, and the peer message that reads log bounds for it.
     /// - The peer message that reads log ends, and the controller requests that elect by them, recreate
     ///   partitions, and shrink partitions for a removal.
-    /// - Level 1 of `group.version`, and with it the records of consumer groups in `__consumer_offsets`.
     Maintenance = 6,
+    /// Consumer, share and Streams groups: their records in `__consumer_offsets`, and the peer messages
+    /// for share state and dead letters.
+    Groups = 7,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Maintenance;
+    pub const NEWEST: Self = Self::Groups;
 }

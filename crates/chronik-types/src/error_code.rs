@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $text:literal, $retriable:literal;)*) => {
-        /// An error as clients know it (Kafka 4.3, `org.apache.kafka.common.protocol.Errors`).
+        /// An error as clients know it (Kafka 4.4, `org.apache.kafka.common.protocol.Errors`).
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(i16)]
         #[allow(missing_docs, reason = "each is documented by Kafka under its own name")]
@@ -177,6 +177,9 @@ codes! {
     StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", false;
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", false;
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
+    GroupDeletionFailed = 134, "GROUP_DELETION_FAILED", false;
+    StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED", false;
+    ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED", false;
 }
 
 impl ErrorCode {
@@ -202,6 +205,6 @@ mod tests {
             assert_eq!(usize::try_from(code.code() + 1), Ok(i));
             assert_eq!(ErrorCode::from_code(code.code()), Some(*code));
         }
-        assert_eq!(ErrorCode::from_code(134), None);
+        assert_eq!(ErrorCode::from_code(137), None);
     }
 }

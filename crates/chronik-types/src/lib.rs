@@ -8,7 +8,7 @@ mod chronik_version;
 mod collect;
 mod debug;
 mod error_code;
-mod group_version;
+mod group_protocol;
 mod id;
 mod security;
 mod time;
@@ -19,7 +19,7 @@ pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
 pub use debug::IS_DEBUG_BUILD;
 pub use error_code::ErrorCode;
-pub use group_version::GroupVersion;
+pub use group_protocol::{GroupProtocol, REBALANCE_STARTED};
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,

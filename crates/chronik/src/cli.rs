@@ -12,7 +12,7 @@ const SERVER: Server = Server {
         env!("CARGO_PKG_VERSION"),
         " (commit ",
         env!("BUILD_COMMIT"),
-        ", Kafka protocol 4.3, disk format 1)"
+        ", Kafka protocol 4.4, disk format 1)"
     ),
     run: start::run,
     check_tls: |config| chronik_server::check_tls(config, &chronik_io::Clock::real()),

@@ -113,9 +113,9 @@ def documented_rows():
 
 @test("java.broker_api_versions_as_kafka", ["Metadata"], PROGRAM)
 def broker_api_versions_as_kafka(context):
-    """Row for row what Kafka 4.3.1 prints, but for the rows that are documented as not there; no row is documented
+    """Row for row what Kafka 4.4.0 prints, but for the rows that are documented as not there; no row is documented
     that is there. Kafka itself prints all of them."""
-    reference = dict(re.findall(ROW, read("tests", "clients", "data", "kafka-4.3.1-api-versions.txt"), re.MULTILINE))
+    reference = dict(re.findall(ROW, read("tests", "clients", "data", "kafka-4.4.0-api-versions.txt"), re.MULTILINE))
     printed = dict(re.findall(ROW, tool(context, "BrokerApiVersionsCommand"), re.MULTILINE))
     assert len(reference) == 77, len(reference)
     different = {row.split("(")[0] for row in reference.keys() | printed.keys() if reference.get(row) != printed.get(row)}

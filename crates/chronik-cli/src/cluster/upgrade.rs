@@ -1,10 +1,11 @@
 //! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered
-//! nodes support, and the highest `transaction.version` and `group.version` that this level allows.
+//! nodes support, and the highest level of every other feature that this level allows.
 
 use chronik_client::ClientOptions;
 use chronik_client::health::Levels;
 use chronik_io::ExitCode;
-use chronik_types::{ChronikVersion, GroupVersion, TransactionVersion};
+use chronik_settings::features::SUPPORTED;
+use chronik_types::ChronikVersion;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
@@ -43,25 +44,15 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let levels = Levels::of(&operations.map_err(operate::explain)?);
     let (before, after) = (levels.finalised, levels.possible);
     let dry_run = args.get_flag("dry-run");
-    let transactions_before = client.finalised_level(TransactionVersion::NAME).await;
-    let transactions_before = transactions_before.map_err(operate::explain)?;
-    let transactions = match after >= ChronikVersion::Transactions as i16 {
-        true => TransactionVersion::V2 as i16,
-        false => 0,
-    };
-    let groups_before = client.finalised_level(GroupVersion::NAME).await;
-    let groups_before = groups_before.map_err(operate::explain)?;
-    let groups = match after >= GroupVersion::NEEDS as i16 {
-        true => GroupVersion::Consumer as i16,
-        false => 0,
-    };
-    let changes = [
-        (FEATURE, before, after),
-        (TransactionVersion::NAME, transactions_before, transactions),
-        (GroupVersion::NAME, groups_before, groups),
-    ];
+    let mut changes = vec![(FEATURE, before, after)];
+    for feature in SUPPORTED.iter().filter(|it| it.name != FEATURE) {
+        let from = client.finalised_level(feature.name).await;
+        let to = feature.newest_at(after).unwrap_or(0);
+        changes.push((feature.name, from.map_err(operate::explain)?, to));
+    }
     let raised: Vec<_> = changes
-        .into_iter()
+        .iter()
+        .copied()
         .filter(|(_, from, to)| to > from)
         .collect();
     if !raised.is_empty() {
@@ -72,18 +63,20 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let mut out = Output::new();
     if args.get_flag("json") {
         let held_back_by: Vec<_> = levels.held_back_by.iter().map(|id| id.get()).collect();
-        out.json(&json!({
+        let mut result = json!({
             "feature": FEATURE,
             "dry_run": dry_run,
             "level_before": before,
             "level": after,
             "level_newest": levels.newest,
             "held_back_by": held_back_by,
-            "transaction_version_before": transactions_before,
-            "transaction_version": transactions,
-            "group_version_before": groups_before,
-            "group_version": groups,
-        }))?;
+        });
+        for (name, from, to) in &changes[1..] {
+            let key = name.replace('.', "_");
+            result[format!("{key}_before")] = json!(from);
+            result[key] = json!(to);
+        }
+        out.json(&result)?;
     } else {
         if after == before {
             out.line(&format!(

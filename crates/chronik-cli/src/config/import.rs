@@ -129,7 +129,7 @@ fn why_skipped(name: &str, value: &str) -> String {
     }
     let effect = broker_setting_effect(name).map(str::to_owned);
     let why = effect.or_else(|| kafka::warning(name));
-    why.unwrap_or_else(|| "not a broker setting of Kafka 4.3".to_owned())
+    why.unwrap_or_else(|| "not a broker setting of Kafka 4.4".to_owned())
 }
 
 /// The value for a setting whose meaning differs from Kafka's, with a remark.
@@ -377,7 +377,7 @@ mod tests {
             log.retention.hours: converted to log.retention.ms
             listeners: CONTROLLER://:9093 skipped, it is a controller listener
             controller.quorum.bootstrap.servers: skipped, this node is the only controller
-            com.example.reporter.host: skipped, not a broker setting of Kafka 4.3
+            com.example.reporter.host: skipped, not a broker setting of Kafka 4.4
             log.dirs: multiple log directories (JBOD) are not supported; using the first
             metric.reporters: skipped, metrics are served in Prometheus format at /metrics
             num.io.threads: skipped, all work shares one thread pool with a thread per CPU core

@@ -187,7 +187,11 @@ impl Client {
                 return Ok(None);
             }
             ClientError::check(api, group, code, message)?;
-            Ok(Some(as_classic_description(described, |_| true)))
+            Ok(Some(as_classic_description(
+                chronik_types::GroupProtocol::Consumer,
+                described,
+                |_| true,
+            )))
         });
         Ok(described.await?.1)
     }

@@ -136,6 +136,7 @@ impl Client {
             let request = m::ApiVersionsRequest {
                 client_software_name: "chronik".into(),
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
             };
             self.try_any(&request, |response| {
                 ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;

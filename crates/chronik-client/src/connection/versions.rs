@@ -53,6 +53,7 @@ pub(crate) fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: Str::from_static("chronik"),
         client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        ..Default::default()
     }
 }
 

@@ -81,6 +81,7 @@ impl Session {
             m::add_partitions_to_txn_request::AddPartitionsToTxnTopic {
                 name: name.into(),
                 partitions,
+                ..Default::default()
             }
         });
         let request = m::AddPartitionsToTxnRequest {
@@ -137,13 +138,14 @@ impl Session {
             .map(|(name, partitions)| TxnOffsetCommitRequestTopic {
                 name: name.into(),
                 partitions,
+                ..Default::default()
             });
         let request = m::TxnOffsetCommitRequest {
             transactional_id: self.id.as_str().into(),
             group_id: group.group.as_str().into(),
             producer_id: producer.id.get(),
             producer_epoch: producer.epoch.get(),
-            generation_id: group.generation.unwrap_or(-1),
+            generation_id_or_member_epoch: group.generation.unwrap_or(-1),
             member_id: group.member_id.as_deref().unwrap_or_default().into(),
             group_instance_id: group.instance_id.as_deref().map(Str::from),
             topics: topics.collect(),

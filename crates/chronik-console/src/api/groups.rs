@@ -8,16 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::ListedGroup;
 use chronik_client::lag::{self, LogBounds, Progress};
 use chronik_protocol::generated as m;
-use chronik_types::{CollectBTree, Offset};
+use chronik_types::{CollectBTree, Offset, REBALANCE_STARTED};
 use serde_json::{Value, json};
 
 pub(super) use self::detail::describe;
 pub(super) use self::reset::{preview_reset, set_offsets};
 use super::{Call, Outcome};
 use crate::cluster::{NODE_TIMEOUT, Place, Position, Topics, Unavailable};
-
-/// How a coordinator begins the event of a rebalance; the reason follows.
-pub(super) const REBALANCE_STARTED: &str = "rebalance started: ";
 
 /// All groups, or those that read the topic in the query.
 pub(super) async fn list(call: &Call) -> Outcome {

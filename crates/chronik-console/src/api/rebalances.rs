@@ -3,7 +3,7 @@
 use chronik_client::DescribedGroup;
 
 use super::Call;
-use super::groups::REBALANCE_STARTED;
+use chronik_types::REBALANCE_STARTED;
 
 /// Long enough for a consumer that keeps exceeding the default `max.poll.interval.ms` of 5 minutes.
 const RECENT_MS: i64 = 15 * 60 * 1000;

@@ -163,7 +163,7 @@ fn validate(
     let all = after.iter().map(|(n, v)| (n.as_str(), v.as_str()));
     let cluster = |name: &str| {
         let set = image.config(&ConfigResource::ClusterDefault, name);
-        let of_node = || settings.group_millis.get(name).map(u64::to_string);
+        let of_node = || settings.group_limits.get(name).map(u64::to_string);
         set.map(str::to_owned).or_else(of_node)
     };
     match resource {

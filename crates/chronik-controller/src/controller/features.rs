@@ -2,11 +2,12 @@
 //!
 //! A level is one that every registered broker works at, fenced ones too: they may come back. The
 //! levels that say how metadata is written are never lowered, because older software could not read
-//! what is there. `transaction.version` depends on level 4 of `chronik.version`, and `group.version` on level 6.
+//! what is there. `transaction.version` depends on level 4 of `chronik.version`, and the features
+//! of the group protocols on level 7.
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, GroupVersion, TransactionVersion};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, GroupProtocol, TransactionVersion};
 
 use super::ControllerSettings;
 use crate::image::MetadataImage;
@@ -127,7 +128,9 @@ fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), St
     let (name, level) = (&update.feature, update.level);
     let needed = match name.as_str() {
         TransactionVersion::NAME => ChronikVersion::Transactions as i16,
-        GroupVersion::NAME => GroupVersion::NEEDS as i16,
+        name if GroupProtocol::ALL.iter().any(|it| it.feature() == name) => {
+            GroupProtocol::NEEDS as i16
+        }
         _ => 0,
     };
     if level > 0 && chronik_level < needed {

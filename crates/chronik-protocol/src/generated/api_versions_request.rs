@@ -4,13 +4,28 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str, Wire};
 
-/// Versions 0 to 4.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// Versions 0 to 5.
+#[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsRequest {
     /// v3+
     pub client_software_name: Str,
     /// v3+
     pub client_software_version: Str,
+    /// v5+
+    pub cluster_id: Option<Str>,
+    /// v5+
+    pub node_id: i32,
+}
+
+impl Default for ApiVersionsRequest {
+    fn default() -> Self {
+        Self {
+            client_software_name: Str::default(),
+            client_software_version: Str::default(),
+            cluster_id: None,
+            node_id: -1,
+        }
+    }
 }
 
 impl Wire for ApiVersionsRequest {
@@ -22,6 +37,8 @@ impl Wire for ApiVersionsRequest {
         let mut m = Self::default();
         d.read_if(v >= 3, &mut m.client_software_name)?;
         d.read_if(v >= 3, &mut m.client_software_version)?;
+        d.read_if(v >= 5, &mut m.cluster_id)?;
+        d.read_if(v >= 5, &mut m.node_id)?;
         d.skip_tags(v >= 3)?;
         Ok(m)
     }
@@ -31,6 +48,8 @@ impl Wire for ApiVersionsRequest {
         let v = e.version();
         e.write_if(v >= 3, &self.client_software_name)?;
         e.write_if(v >= 3, &self.client_software_version)?;
+        e.write_if(v >= 5, &self.cluster_id)?;
+        e.write_if(v >= 5, &self.node_id)?;
         e.no_tags(v >= 3);
         Ok(())
     }
@@ -38,7 +57,7 @@ impl Wire for ApiVersionsRequest {
 
 impl Message for ApiVersionsRequest {
     const NAME: &'static str = "ApiVersionsRequest";
-    const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
     const FIRST_FLEXIBLE: Option<i16> = Some(3);
 }
 

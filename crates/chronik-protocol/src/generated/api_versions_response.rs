@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Response, Str, Wire};
 
-/// Versions 0 to 4.
+/// Versions 0 to 5.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsResponse {
     pub error_code: i16,
@@ -175,7 +175,7 @@ impl Wire for FinalizedFeatureKey {
 
 impl Message for ApiVersionsResponse {
     const NAME: &'static str = "ApiVersionsResponse";
-    const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
     const FIRST_FLEXIBLE: Option<i16> = Some(3);
 }
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str, Wire};
 
-/// Versions 0 to 2.
+/// Versions 0 to 3.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteGroupsRequest {
     pub groups_names: Vec<Str>,
@@ -33,7 +33,7 @@ impl Wire for DeleteGroupsRequest {
 
 impl Message for DeleteGroupsRequest {
     const NAME: &'static str = "DeleteGroupsRequest";
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const FIRST_FLEXIBLE: Option<i16> = Some(2);
 }
 

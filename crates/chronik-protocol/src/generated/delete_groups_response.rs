@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Response, Str, Wire};
 
-/// Versions 0 to 2.
+/// Versions 0 to 3.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteGroupsResponse {
     pub throttle_time_ms: i32,
@@ -39,6 +39,8 @@ impl Wire for DeleteGroupsResponse {
 pub struct DeletableGroupResult {
     pub group_id: Str,
     pub error_code: i16,
+    /// v3+
+    pub error_message: Option<Str>,
 }
 
 impl Wire for DeletableGroupResult {
@@ -50,6 +52,7 @@ impl Wire for DeletableGroupResult {
         let mut m = Self::default();
         m.group_id = d.read()?;
         m.error_code = d.read()?;
+        d.read_if(v >= 3, &mut m.error_message)?;
         d.skip_tags(v >= 2)?;
         Ok(m)
     }
@@ -59,6 +62,7 @@ impl Wire for DeletableGroupResult {
         let v = e.version();
         e.write(&self.group_id)?;
         e.write(&self.error_code)?;
+        e.write_if(v >= 3, &self.error_message)?;
         e.no_tags(v >= 2);
         Ok(())
     }
@@ -72,7 +76,7 @@ impl DeletableGroupResult {
 
 impl Message for DeleteGroupsResponse {
     const NAME: &'static str = "DeleteGroupsResponse";
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const FIRST_FLEXIBLE: Option<i16> = Some(2);
 }
 

@@ -4,11 +4,13 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str, Wire};
 
-/// Versions 0 to 0.
+/// Versions 0 to 1.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupDescribeRequest {
     pub group_ids: Vec<Str>,
     pub include_authorized_operations: bool,
+    /// v1+
+    pub include_topology_description: bool,
 }
 
 impl Wire for StreamsGroupDescribeRequest {
@@ -16,17 +18,26 @@ impl Wire for StreamsGroupDescribeRequest {
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let v = d.version();
         let mut m = Self::default();
         m.group_ids = d.read()?;
         m.include_authorized_operations = d.read()?;
+        d.read_if(v >= 1, &mut m.include_topology_description)?;
         d.skip_tags(true)?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        let v = e.version();
         e.write(&self.group_ids)?;
         e.write(&self.include_authorized_operations)?;
+        e.write_or_default(
+            v >= 1,
+            &self.include_topology_description,
+            !self.include_topology_description,
+            "IncludeTopologyDescription",
+        )?;
         e.no_tags(true);
         Ok(())
     }
@@ -34,7 +45,7 @@ impl Wire for StreamsGroupDescribeRequest {
 
 impl Message for StreamsGroupDescribeRequest {
     const NAME: &'static str = "StreamsGroupDescribeRequest";
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FIRST_FLEXIBLE: Option<i16> = Some(0);
 }
 

@@ -6,7 +6,7 @@ use crate::{
     ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Nullable, Response, Str, Wire,
 };
 
-/// Versions 0 to 0.
+/// Versions 0 to 1.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsGroupDescribeResponse {
     pub throttle_time_ms: i32,
@@ -46,6 +46,12 @@ pub struct DescribedGroup {
     pub topology: Option<Topology>,
     pub members: Vec<Member>,
     pub authorized_operations: i32,
+    /// v1+
+    pub topology_description: Option<TopologyDescription>,
+    /// v1+
+    pub topology_description_status: i8,
+    /// v1+
+    pub assignor_name: Option<Str>,
 }
 
 impl Default for DescribedGroup {
@@ -60,6 +66,9 @@ impl Default for DescribedGroup {
             topology: None,
             members: Vec::new(),
             authorized_operations: -2147483648,
+            topology_description: None,
+            topology_description_status: 0,
+            assignor_name: None,
         }
     }
 }
@@ -69,6 +78,7 @@ impl Wire for DescribedGroup {
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let v = d.version();
         let mut m = Self::default();
         m.error_code = d.read()?;
         m.error_message = d.read()?;
@@ -79,12 +89,16 @@ impl Wire for DescribedGroup {
         m.topology = d.read()?;
         m.members = d.read()?;
         m.authorized_operations = d.read()?;
+        d.read_if(v >= 1, &mut m.topology_description)?;
+        d.read_if(v >= 1, &mut m.topology_description_status)?;
+        d.read_if(v >= 1, &mut m.assignor_name)?;
         d.skip_tags(true)?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        let v = e.version();
         e.write(&self.error_code)?;
         e.write(&self.error_message)?;
         e.write(&self.group_id)?;
@@ -94,6 +108,19 @@ impl Wire for DescribedGroup {
         e.write(&self.topology)?;
         e.write(&self.members)?;
         e.write(&self.authorized_operations)?;
+        e.write_or_default(
+            v >= 1,
+            &self.topology_description,
+            self.topology_description.is_none(),
+            "TopologyDescription",
+        )?;
+        e.write_or_default(
+            v >= 1,
+            &self.topology_description_status,
+            self.topology_description_status == 0,
+            "TopologyDescriptionStatus",
+        )?;
+        e.write_if(v >= 1, &self.assignor_name)?;
         e.no_tags(true);
         Ok(())
     }
@@ -437,9 +464,143 @@ impl Wire for TopicInfo {
     }
 }
 
+/// Part of [`StreamsGroupDescribeResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopologyDescription {
+    pub subtopologies: Vec<TopologyDescriptionSubtopology>,
+    pub global_stores: Vec<TopologyDescriptionGlobalStore>,
+}
+
+impl Nullable for TopologyDescription {
+    fn read_nullable(d: &mut Decoder) -> Result<Option<Self>, DecodeError> {
+        d.nullable_struct()
+    }
+
+    fn write_nullable(this: Option<&Self>, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.nullable_struct(this)
+    }
+}
+
+impl Wire for TopologyDescription {
+    const MIN_WIRE: usize = 3;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.subtopologies = d.read()?;
+        m.global_stores = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.subtopologies)?;
+        e.write(&self.global_stores)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`StreamsGroupDescribeResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopologyDescriptionSubtopology {
+    pub subtopology_id: Str,
+    pub nodes: Vec<TopologyDescriptionNode>,
+}
+
+impl Wire for TopologyDescriptionSubtopology {
+    const MIN_WIRE: usize = 3;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.subtopology_id = d.read()?;
+        m.nodes = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.subtopology_id)?;
+        e.write(&self.nodes)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`StreamsGroupDescribeResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopologyDescriptionNode {
+    pub name: Str,
+    pub node_type: i8,
+    pub source_topics: Vec<Str>,
+    pub sink_topic: Option<Str>,
+    pub stores: Vec<Str>,
+    pub successors: Vec<Str>,
+}
+
+impl Wire for TopologyDescriptionNode {
+    const MIN_WIRE: usize = 7;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.name = d.read()?;
+        m.node_type = d.read()?;
+        m.source_topics = d.read()?;
+        m.sink_topic = d.read()?;
+        m.stores = d.read()?;
+        m.successors = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.name)?;
+        e.write(&self.node_type)?;
+        e.write(&self.source_topics)?;
+        e.write(&self.sink_topic)?;
+        e.write(&self.stores)?;
+        e.write(&self.successors)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`StreamsGroupDescribeResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopologyDescriptionGlobalStore {
+    pub source: TopologyDescriptionNode,
+    pub processor: TopologyDescriptionNode,
+}
+
+impl Wire for TopologyDescriptionGlobalStore {
+    const MIN_WIRE: usize = 15;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.source = d.read()?;
+        m.processor = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.source)?;
+        e.write(&self.processor)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
 impl Message for StreamsGroupDescribeResponse {
     const NAME: &'static str = "StreamsGroupDescribeResponse";
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FIRST_FLEXIBLE: Option<i16> = Some(0);
 }
 

@@ -6,7 +6,7 @@ use crate::{
     ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Nullable, Request, Str, Wire,
 };
 
-/// Versions 0 to 0.
+/// Versions 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupHeartbeatRequest {
     pub group_id: Str,
@@ -376,7 +376,7 @@ impl Wire for TaskIds {
 
 impl Message for StreamsGroupHeartbeatRequest {
     const NAME: &'static str = "StreamsGroupHeartbeatRequest";
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FIRST_FLEXIBLE: Option<i16> = Some(0);
 }
 

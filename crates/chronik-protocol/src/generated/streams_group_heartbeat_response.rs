@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Response, Str, Wire};
 
-/// Versions 0 to 0.
+/// Versions 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroupHeartbeatResponse {
     pub throttle_time_ms: i32,
@@ -13,12 +13,17 @@ pub struct StreamsGroupHeartbeatResponse {
     pub member_id: Str,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    pub acceptable_recovery_lag: i32,
+    /// v0
+    pub acceptable_recovery_lag_legacy: i32,
     pub task_offset_interval_ms: i32,
+    /// v1+
+    pub acceptable_recovery_lag: i64,
     pub status: Option<Vec<Status>>,
     pub active_tasks: Option<Vec<TaskIds>>,
     pub standby_tasks: Option<Vec<TaskIds>>,
     pub warmup_tasks: Option<Vec<TaskIds>>,
+    /// v1+
+    pub topology_description_required: bool,
     pub endpoint_information_epoch: i32,
     pub partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>,
 }
@@ -32,12 +37,14 @@ impl Default for StreamsGroupHeartbeatResponse {
             member_id: Str::default(),
             member_epoch: 0,
             heartbeat_interval_ms: 0,
-            acceptable_recovery_lag: 0,
+            acceptable_recovery_lag_legacy: 0,
             task_offset_interval_ms: 0,
+            acceptable_recovery_lag: -1,
             status: Some(Vec::new()),
             active_tasks: None,
             standby_tasks: None,
             warmup_tasks: None,
+            topology_description_required: false,
             endpoint_information_epoch: 0,
             partitions_by_user_endpoint: None,
         }
@@ -49,6 +56,7 @@ impl Wire for StreamsGroupHeartbeatResponse {
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let v = d.version();
         let mut m = Self::default();
         m.throttle_time_ms = d.read()?;
         m.error_code = d.read()?;
@@ -56,12 +64,14 @@ impl Wire for StreamsGroupHeartbeatResponse {
         m.member_id = d.read()?;
         m.member_epoch = d.read()?;
         m.heartbeat_interval_ms = d.read()?;
-        m.acceptable_recovery_lag = d.read()?;
+        d.read_if(v <= 0, &mut m.acceptable_recovery_lag_legacy)?;
         m.task_offset_interval_ms = d.read()?;
+        d.read_if(v >= 1, &mut m.acceptable_recovery_lag)?;
         m.status = d.read()?;
         m.active_tasks = d.read()?;
         m.standby_tasks = d.read()?;
         m.warmup_tasks = d.read()?;
+        d.read_if(v >= 1, &mut m.topology_description_required)?;
         m.endpoint_information_epoch = d.read()?;
         m.partitions_by_user_endpoint = d.read()?;
         d.skip_tags(true)?;
@@ -70,18 +80,31 @@ impl Wire for StreamsGroupHeartbeatResponse {
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        let v = e.version();
         e.write(&self.throttle_time_ms)?;
         e.write(&self.error_code)?;
         e.write(&self.error_message)?;
         e.write(&self.member_id)?;
         e.write(&self.member_epoch)?;
         e.write(&self.heartbeat_interval_ms)?;
-        e.write(&self.acceptable_recovery_lag)?;
+        e.write_or_default(
+            v <= 0,
+            &self.acceptable_recovery_lag_legacy,
+            self.acceptable_recovery_lag_legacy == 0,
+            "AcceptableRecoveryLagLegacy",
+        )?;
         e.write(&self.task_offset_interval_ms)?;
+        e.write_if(v >= 1, &self.acceptable_recovery_lag)?;
         e.write(&self.status)?;
         e.write(&self.active_tasks)?;
         e.write(&self.standby_tasks)?;
         e.write(&self.warmup_tasks)?;
+        e.write_or_default(
+            v >= 1,
+            &self.topology_description_required,
+            !self.topology_description_required,
+            "TopologyDescriptionRequired",
+        )?;
         e.write(&self.endpoint_information_epoch)?;
         e.write(&self.partitions_by_user_endpoint)?;
         e.no_tags(true);
@@ -234,7 +257,7 @@ impl Wire for Endpoint {
 
 impl Message for StreamsGroupHeartbeatResponse {
     const NAME: &'static str = "StreamsGroupHeartbeatResponse";
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FIRST_FLEXIBLE: Option<i16> = Some(0);
 }
 

@@ -13,6 +13,10 @@ pub struct StreamsGroupMetadataValue {
     pub validated_topology_epoch: i32,
     /// v0+, tag 1
     pub last_assignment_configs: Option<Vec<LastAssignmentConfig>>,
+    /// v0+, tag 2
+    pub stored_description_topology_epoch: i32,
+    /// v0+, tag 3
+    pub failed_description_topology_epoch: i32,
 }
 
 impl Default for StreamsGroupMetadataValue {
@@ -21,7 +25,9 @@ impl Default for StreamsGroupMetadataValue {
             epoch: 0,
             metadata_hash: 0,
             validated_topology_epoch: -1,
-            last_assignment_configs: Some(Vec::new()),
+            last_assignment_configs: None,
+            stored_description_topology_epoch: -1,
+            failed_description_topology_epoch: -1,
         }
     }
 }
@@ -37,6 +43,8 @@ impl Wire for StreamsGroupMetadataValue {
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.validated_topology_epoch),
             1 => d.tagged(&mut m.last_assignment_configs),
+            2 => d.tagged(&mut m.stored_description_topology_epoch),
+            3 => d.tagged(&mut m.failed_description_topology_epoch),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -50,12 +58,14 @@ impl Wire for StreamsGroupMetadataValue {
         if self.validated_topology_epoch != -1 {
             e.tagged(tags, 0, &self.validated_topology_epoch)?;
         }
-        if !self
-            .last_assignment_configs
-            .as_ref()
-            .is_some_and(|x| x.is_empty())
-        {
+        if self.last_assignment_configs.is_some() {
             e.tagged(tags, 1, &self.last_assignment_configs)?;
+        }
+        if self.stored_description_topology_epoch != -1 {
+            e.tagged(tags, 2, &self.stored_description_topology_epoch)?;
+        }
+        if self.failed_description_topology_epoch != -1 {
+            e.tagged(tags, 3, &self.failed_description_topology_epoch)?;
         }
         Ok(())
     }

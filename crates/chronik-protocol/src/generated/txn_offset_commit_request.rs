@@ -3,8 +3,9 @@
 use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str, Wire};
+use chronik_types::Uuid;
 
-/// Versions 0 to 5.
+/// Versions 0 to 6.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommitRequest {
     pub transactional_id: Str,
@@ -12,7 +13,7 @@ pub struct TxnOffsetCommitRequest {
     pub producer_id: i64,
     pub producer_epoch: i16,
     /// v3+
-    pub generation_id: i32,
+    pub generation_id_or_member_epoch: i32,
     /// v3+
     pub member_id: Str,
     /// v3+
@@ -27,7 +28,7 @@ impl Default for TxnOffsetCommitRequest {
             group_id: Str::default(),
             producer_id: 0,
             producer_epoch: 0,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             member_id: Str::default(),
             group_instance_id: None,
             topics: Vec::new(),
@@ -46,7 +47,7 @@ impl Wire for TxnOffsetCommitRequest {
         m.group_id = d.read()?;
         m.producer_id = d.read()?;
         m.producer_epoch = d.read()?;
-        d.read_if(v >= 3, &mut m.generation_id)?;
+        d.read_if(v >= 3, &mut m.generation_id_or_member_epoch)?;
         d.read_if(v >= 3, &mut m.member_id)?;
         d.read_if(v >= 3, &mut m.group_instance_id)?;
         m.topics = d.read()?;
@@ -63,9 +64,9 @@ impl Wire for TxnOffsetCommitRequest {
         e.write(&self.producer_epoch)?;
         e.write_or_default(
             v >= 3,
-            &self.generation_id,
-            self.generation_id == -1,
-            "GenerationId",
+            &self.generation_id_or_member_epoch,
+            self.generation_id_or_member_epoch == -1,
+            "GenerationIdOrMemberEpoch",
         )?;
         e.write_or_default(
             v >= 3,
@@ -88,7 +89,10 @@ impl Wire for TxnOffsetCommitRequest {
 /// Part of [`TxnOffsetCommitRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitRequestTopic {
+    /// v0-5
     pub name: Str,
+    /// v6+
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
 }
 
@@ -99,7 +103,8 @@ impl Wire for TxnOffsetCommitRequestTopic {
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
-        m.name = d.read()?;
+        d.read_if(v <= 5, &mut m.name)?;
+        d.read_if(v >= 6, &mut m.topic_id)?;
         m.partitions = d.read()?;
         d.skip_tags(v >= 3)?;
         Ok(m)
@@ -108,7 +113,8 @@ impl Wire for TxnOffsetCommitRequestTopic {
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
-        e.write(&self.name)?;
+        e.write_if(v <= 5, &self.name)?;
+        e.write_if(v >= 6, &self.topic_id)?;
         e.write(&self.partitions)?;
         e.no_tags(v >= 3);
         Ok(())
@@ -165,7 +171,7 @@ impl Wire for TxnOffsetCommitRequestPartition {
 
 impl Message for TxnOffsetCommitRequest {
     const NAME: &'static str = "TxnOffsetCommitRequest";
-    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const VERSIONS: RangeInclusive<i16> = 0..=6;
     const FIRST_FLEXIBLE: Option<i16> = Some(3);
 }
 

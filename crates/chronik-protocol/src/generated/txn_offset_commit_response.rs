@@ -3,8 +3,9 @@
 use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Response, Str, Wire};
+use chronik_types::Uuid;
 
-/// Versions 0 to 5.
+/// Versions 0 to 6.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponse {
     pub throttle_time_ms: i32,
@@ -37,7 +38,10 @@ impl Wire for TxnOffsetCommitResponse {
 /// Part of [`TxnOffsetCommitResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponseTopic {
+    /// v0-5
     pub name: Str,
+    /// v6+
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
 }
 
@@ -48,7 +52,8 @@ impl Wire for TxnOffsetCommitResponseTopic {
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let v = d.version();
         let mut m = Self::default();
-        m.name = d.read()?;
+        d.read_if(v <= 5, &mut m.name)?;
+        d.read_if(v >= 6, &mut m.topic_id)?;
         m.partitions = d.read()?;
         d.skip_tags(v >= 3)?;
         Ok(m)
@@ -57,7 +62,8 @@ impl Wire for TxnOffsetCommitResponseTopic {
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         let v = e.version();
-        e.write(&self.name)?;
+        e.write_if(v <= 5, &self.name)?;
+        e.write_if(v >= 6, &self.topic_id)?;
         e.write(&self.partitions)?;
         e.no_tags(v >= 3);
         Ok(())
@@ -110,7 +116,7 @@ impl TxnOffsetCommitResponsePartition {
 
 impl Message for TxnOffsetCommitResponse {
     const NAME: &'static str = "TxnOffsetCommitResponse";
-    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const VERSIONS: RangeInclusive<i16> = 0..=6;
     const FIRST_FLEXIBLE: Option<i16> = Some(3);
 }
 

@@ -452,6 +452,6 @@ fn controller_of(config: &NodeConfig) -> Controller {
         partitions_per_node_max: config.partitions_per_node_max,
         node: config.node_id,
         features: features::supported(),
-        group_millis: config.consumer_groups.millis.clone(),
+        group_limits: config.group_protocols.numbers.clone(),
     })
 }

@@ -26,7 +26,7 @@ fn version_names_commit_protocol_and_disk_format() {
     let (code, out, _) = chronik(&["--version"], &[]);
     assert_eq!(code, Some(0));
     assert!(
-        out.contains("commit") && out.contains("Kafka protocol 4.3"),
+        out.contains("commit") && out.contains("Kafka protocol 4.4"),
         "{out}"
     );
     assert!(out.contains("disk format 1"), "{out}");

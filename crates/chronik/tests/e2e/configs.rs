@@ -1,4 +1,4 @@
-//! Configurations over the wire: as Kafka 4.3.1 tells them, and with effect while the node runs.
+//! Configurations over the wire: as Kafka 4.4.0 tells them, and with effect while the node runs.
 
 use std::collections::BTreeMap;
 
@@ -131,9 +131,9 @@ fn told(config: &DescribeConfigsResourceResult) -> String {
     )
 }
 
-/// What Kafka 4.3.1 told of a fresh node, by scope and name.
+/// What Kafka 4.4.0 told of a fresh node, by scope and name.
 fn reference() -> BTreeMap<(&'static str, &'static str), String> {
-    let rows = include_str!("../data/kafka-4.3.1-configs.tsv")
+    let rows = include_str!("../data/kafka-4.4.0-configs.tsv")
         .lines()
         .skip(1);
     rows.map(|row| {
@@ -186,9 +186,6 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
-        // Kafka 4.4 added these.
-        here.remove("sasl.oauthbearer.allow.unverified.audience");
-        here.remove("sasl.oauthbearer.allow.unverified.issuer");
         let ours = here
             .into_values()
             .filter(|c| !c.name.starts_with("chronik."));

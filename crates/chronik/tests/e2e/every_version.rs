@@ -63,6 +63,7 @@ async fn every_advertised_version_is_answered() {
     ask_all(c, a, &mut asked, |_| m::ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
+..Default::default()
     })
     .await;
     ask_all(c, a, &mut asked, |version| m::CreateTopicsRequest {

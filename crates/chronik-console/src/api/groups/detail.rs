@@ -12,10 +12,11 @@ use chronik_client::{
 use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset};
 use serde_json::{Value, json};
 
-use super::{REBALANCE_STARTED, keep_existing, log_bounds, topic_names};
+use super::{keep_existing, log_bounds, topic_names};
 use crate::api::{Call, Outcome};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
 use crate::error::ApiError;
+use chronik_types::REBALANCE_STARTED;
 
 /// The lag in time is found for this many partitions, those with the most lag.
 const TIMED_PARTITIONS_MAX: usize = 64;

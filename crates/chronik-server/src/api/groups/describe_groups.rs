@@ -115,7 +115,7 @@ async fn add_events(
         // A shard that is being handed over has nothing more to tell.
         if let Ok(mut events) = context.node.groups.events(shard, id).await {
             if !wants_all {
-                let is_start = |event: &GroupEvent| event.what.starts_with("rebalance started");
+                let is_start = |event: &GroupEvent| event.what.starts_with(chronik_types::REBALANCE_STARTED);
                 events.retain(is_start);
                 events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }

@@ -1,0 +1,179 @@
+//! The settings of consumer, share and Streams groups, and the values that apply to one group.
+
+mod table;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_controller::group_config::group_config;
+use chronik_controller::topic_config::list;
+use chronik_controller::{ConfigResource, MetadataImage};
+use chronik_types::GroupProtocol;
+
+pub(crate) use self::table::SETTINGS;
+use self::table::{ASSIGNORS, MIGRATION_POLICY, PROTOCOLS};
+use super::broker::BrokerSettings;
+use super::node_config::Reader;
+use super::{InvalidSetting, Kind, NodeConfig};
+
+/// A node's settings for the groups in which the coordinator assigns.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupProtocolConfig {
+    /// Those of `group.coordinator.rebalance.protocols`; as in Kafka, share groups are always among them.
+    pub enabled: Vec<GroupProtocol>,
+    /// `group.consumer.assignors`: `uniform`, `range` or both.
+    pub assignors: Vec<&'static str>,
+    /// Whether `group.consumer.migration.policy` allows the way to the consumer protocol.
+    pub may_upgrade: bool,
+    /// Whether it allows the way back.
+    pub may_downgrade: bool,
+    /// The numeric settings, by name.
+    pub numbers: BTreeMap<String, u64>,
+}
+
+impl GroupProtocolConfig {
+    pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
+        let (may_upgrade, may_downgrade) = match read.text(MIGRATION_POLICY).to_lowercase().trim() {
+            "bidirectional" => (true, true),
+            "upgrade" => (true, false),
+            "downgrade" => (false, true),
+            "disabled" => (false, false),
+            _ => {
+                let problem = "must be one of bidirectional, upgrade, downgrade, disabled";
+                return Err(read.invalid(MIGRATION_POLICY, problem));
+            }
+        };
+        let protocols = read.text(PROTOCOLS).to_lowercase();
+        if !list(&protocols).all(|it| matches!(it, "classic" | "consumer" | "share" | "streams")) {
+            let problem = "must be a list of classic, consumer, share and streams";
+            return Err(read.invalid(PROTOCOLS, problem));
+        }
+        let is_enabled = |it: &GroupProtocol| {
+            *it == GroupProtocol::Share || list(&protocols).any(|name| name == it.name())
+        };
+        let mut numbers = BTreeMap::new();
+        for setting in SETTINGS.iter().filter(|it| it.kind != Kind::Text) {
+            numbers.insert(setting.name.to_owned(), read.parsed(setting.name)?);
+        }
+        Ok(Self {
+            enabled: GroupProtocol::ALL.into_iter().filter(is_enabled).collect(),
+            assignors: assignors(read)?,
+            may_upgrade,
+            may_downgrade,
+            numbers,
+        })
+    }
+
+    /// A numeric setting of the table.
+    pub fn count(&self, name: &str) -> usize {
+        usize::try_from(self.numbers[name]).unwrap_or(usize::MAX)
+    }
+}
+
+/// The configuration of one group: its own values, or else the broker's.
+pub struct OfGroup<'a> {
+    broker: BrokerSettings<'a>,
+    own: Option<&'a BTreeMap<String, String>>,
+}
+
+impl<'a> OfGroup<'a> {
+    pub fn new(image: &'a MetadataImage, config: &'a NodeConfig, group: &str) -> Self {
+        Self {
+            broker: BrokerSettings { image, config },
+            own: image.configs(&ConfigResource::Group(group.to_owned())),
+        }
+    }
+
+    /// The value of a group configuration.
+    pub fn text(&self, name: &str) -> &'a str {
+        let row = group_config(name).expect("the name is a group configuration");
+        let own = self.own.and_then(|own| own.get(name));
+        let inherited = || Some(self.broker.given(row.broker_synonym()?).next()?.value);
+        let value = own.map(String::as_str).or_else(inherited);
+        value.unwrap_or(row.default).trim()
+    }
+
+    pub fn is_true(&self, name: &str) -> bool {
+        self.text(name).eq_ignore_ascii_case("true")
+    }
+
+    /// The group's own value is kept within this node's limits, which may have changed since it was set.
+    pub fn number(&self, name: &str) -> u64 {
+        let value = self.text(name).parse().unwrap_or(0);
+        let is_own = self.own.is_some_and(|own| own.contains_key(name));
+        let Some((protocol, rest)) = name.split_once('.').filter(|_| is_own) else {
+            return value;
+        };
+        let numbers = &self.broker.config.group_protocols.numbers;
+        let rest = rest.strip_prefix("num.").unwrap_or(rest);
+        let limit = |end| numbers.get(&format!("group.{protocol}.{end}.{rest}"));
+        let value = limit("max").map_or(value, |max| value.min(*max));
+        limit("min").map_or(value, |min| value.max(*min))
+    }
+
+    pub fn millis(&self, name: &str) -> Duration {
+        Duration::from_millis(self.number(name))
+    }
+}
+
+fn assignors(read: &Reader<'_>) -> Result<Vec<&'static str>, InvalidSetting> {
+    let mut names = Vec::new();
+    for name in list(read.text(ASSIGNORS)) {
+        match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
+            "uniform" | "UniformAssignor" => names.push("uniform"),
+            "range" | "RangeAssignor" => names.push("range"),
+            class if class.contains('.') => {}
+            _ => return Err(read.invalid(ASSIGNORS, "must be a list of uniform and range")),
+        }
+    }
+    if names.is_empty() {
+        names = vec!["uniform", "range"];
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller::MetadataRecord;
+
+    use super::*;
+    use crate::{Source, testing};
+
+    fn resolve(name: &str, value: &str) -> Result<NodeConfig, String> {
+        let config = NodeConfig::resolve([(name.to_owned(), value.to_owned(), Source::File)]);
+        config.map_err(|problems| problems[0].problem.clone())
+    }
+
+    #[test]
+    fn the_values_of_a_kafka_broker_are_accepted_and_mistakes_are_not() {
+        let of = |name, value| resolve(name, value).unwrap().group_protocols;
+        let classes = "com.example.Mine, org.apache.kafka.coordinator.group.assignor.RangeAssignor";
+        assert_eq!(of(ASSIGNORS, classes).assignors, ["range"]);
+        assert!(!of(MIGRATION_POLICY, "UPGRADE").may_downgrade);
+        assert_eq!(of(PROTOCOLS, "classic").enabled, [GroupProtocol::Share]);
+        for (name, value, problem) in [
+            (ASSIGNORS, "sticky", "must be a list of uniform and range"),
+            (MIGRATION_POLICY, "both", "must be one of"),
+            (PROTOCOLS, "classic,consumers", "must be a list of"),
+        ] {
+            assert!(resolve(name, value).unwrap_err().starts_with(problem));
+        }
+    }
+
+    #[test]
+    fn a_group_inherits_from_the_node_and_stays_within_its_limits() {
+        const NAME: &str = "share.record.lock.duration.ms";
+        let config = resolve("group.share.record.lock.duration.ms", "2000").unwrap();
+        let mut image = MetadataImage::default();
+        let records = [("low", "1000"), ("fits", " 20000 "), ("high", "99000")];
+        let records = records.map(|(group, value)| MetadataRecord::ConfigChanged {
+            resource: ConfigResource::Group(group.to_owned()),
+            name: NAME.to_owned(),
+            value: Some(value.to_owned()),
+        });
+        testing::apply(&mut image, records.to_vec());
+        let values = ["unset", "low", "fits", "high"];
+        let values = values.map(|group| OfGroup::new(&image, &config, group).number(NAME));
+        assert_eq!(values, [2_000, 15_000, 20_000, 60_000]);
+    }
+}

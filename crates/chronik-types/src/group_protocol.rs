@@ -1,0 +1,51 @@
+//! The group protocols in which the coordinator assigns, and the features that enable them.
+
+use crate::ChronikVersion;
+
+/// A group protocol of Kafka 4. The classic protocol needs no feature.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GroupProtocol {
+    /// Consumer groups (KIP-848).
+    Consumer,
+    /// Share groups (KIP-932).
+    Share,
+    /// Streams groups (KIP-1071).
+    Streams,
+}
+
+impl GroupProtocol {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Consumer, Self::Share, Self::Streams];
+    /// The level of `chronik.version` that their features depend on. It cannot be lowered, so a node
+    /// that ignores their records never coordinates after they were written.
+    pub const NEEDS: ChronikVersion = ChronikVersion::Groups;
+
+    /// The group type in ListGroups, and the prefix of its group configurations.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+
+    /// The feature that enables it from level 1 on.
+    pub const fn feature(self) -> &'static str {
+        match self {
+            Self::Consumer => "group.version",
+            Self::Share => "share.version",
+            Self::Streams => "streams.version",
+        }
+    }
+
+    /// The highest level of that feature. Level 2 of `share.version` adds dead-letter topics.
+    pub const fn newest_level(self) -> i16 {
+        match self {
+            Self::Consumer | Self::Streams => 1,
+            Self::Share => 2,
+        }
+    }
+}
+
+/// The beginning of a group's event that starts a rebalance. The reason follows.
+pub const REBALANCE_STARTED: &str = "rebalance started: ";
