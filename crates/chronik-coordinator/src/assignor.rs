@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use chronik_types::TopicId;
 
 mod range;
+pub(crate) mod simple;
 #[cfg(test)]
 mod tests;
 mod uniform;

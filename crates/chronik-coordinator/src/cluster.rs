@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use chronik_types::TopicId;
+use chronik_protocol::Str;
+use chronik_types::{GroupProtocol, TopicId};
 
 /// An immutable view of the cluster's metadata.
 pub trait ClusterMetadata: fmt::Debug + Send + Sync {
@@ -16,22 +17,36 @@ pub trait ClusterMetadata: fmt::Debug + Send + Sync {
     /// The name of a topic.
     fn topic_name(&self, id: TopicId) -> Option<&str>;
 
-    /// The configuration of a consumer group: its own, or else the broker's.
-    fn consumer_timing(&self, group: &str) -> ConsumerTiming;
+    /// The timeouts of a group: its own, or else the broker's.
+    fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming;
+
+    /// The other configuration of a Streams group.
+    fn streams_config(&self, group: &str) -> StreamsConfig;
 }
 
-/// The configuration of one consumer group.
+/// The configuration of a Streams group's assignor.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StreamsConfig {
+    /// `streams.initial.rebalance.delay.ms`.
+    pub initial_delay: Duration,
+    /// `streams.num.standby.replicas`.
+    pub standby_replicas: usize,
+    /// `streams.rack.aware.assignment.tags`.
+    pub rack_tags: Vec<Str>,
+}
+
+/// The timeouts of one group. Their names begin with its protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ConsumerTiming {
-    /// `consumer.session.timeout.ms`.
+pub struct GroupTiming {
+    /// `session.timeout.ms`.
     pub session_timeout: Duration,
-    /// `consumer.heartbeat.interval.ms`.
+    /// `heartbeat.interval.ms`.
     pub heartbeat_interval: Duration,
-    /// `consumer.assignment.interval.ms`.
+    /// `assignment.interval.ms`.
     pub assignment_interval: Duration,
 }
 
-impl Default for ConsumerTiming {
+impl Default for GroupTiming {
     /// Kafka's defaults.
     fn default() -> Self {
         Self {
@@ -59,7 +74,11 @@ impl ClusterMetadata for NoMetadata {
         None
     }
 
-    fn consumer_timing(&self, _group: &str) -> ConsumerTiming {
-        ConsumerTiming::default()
+    fn timing(&self, _protocol: GroupProtocol, _group: &str) -> GroupTiming {
+        GroupTiming::default()
+    }
+
+    fn streams_config(&self, _group: &str) -> StreamsConfig {
+        StreamsConfig::default()
     }
 }

@@ -11,13 +11,15 @@
 //! Keeps I10: a member gets a partition only when no other member has it or is still revoking it.
 //! Everything but timers is stored ([`state`]). A request works on a [`draft`], which is rolled back;
 //! the state changes when the appended records are replayed (I9).
+//! The members of a share group run on the same code, with their own assignor and records. They share
+//! partitions, so they take their target at once.
 //! Absent: regular expressions, which the shell matches with the member's ACLs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_protocol::{EncodeError, Str};
-use chronik_types::{Instant, Timestamp};
+use chronik_types::{GroupProtocol, Instant, Timestamp};
 
 use self::state::State;
 use crate::Now;
@@ -38,16 +40,16 @@ mod migration;
 mod reconcile;
 mod record;
 mod request;
+mod share_record;
 mod state;
 mod target;
 mod view;
 
 pub(crate) use record::read as read_record;
-pub use request::{ConsumerHeartbeat, PatternMatch, Refusal};
+pub(crate) use request::ID_BYTES_MAX;
+pub use request::{ConsumerHeartbeat, PatternMatch};
+pub(crate) use share_record::read as read_share_record;
 pub(crate) use state::Change;
-
-/// The type of group, as ListGroups names it.
-pub(crate) const GROUP_TYPE: &str = "consumer";
 
 /// The wait after the records of a timer could not be appended.
 const RETRY: Duration = Duration::from_secs(1);
@@ -55,6 +57,8 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     id: Str,
+    /// That of consumer groups or of share groups.
+    protocol: GroupProtocol,
     state: State,
     /// The version of the metadata that the stored hash of the subscribed topics is known to match.
     topics_checked: Option<u64>,
@@ -107,9 +111,10 @@ impl From<Option<Outcome>> for Step {
 }
 
 impl ConsumerGroup {
-    pub(crate) fn new(id: &Str, events: Events) -> Self {
+    pub(crate) fn new(id: &Str, protocol: GroupProtocol, events: Events) -> Self {
         Self {
             id: id.clone(),
+            protocol,
             state: State::default(),
             topics_checked: None,
             matched: BTreeMap::new(),
@@ -144,7 +149,9 @@ impl ConsumerGroup {
 
     pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
         let tombstones = self.state.tombstones().into_iter();
-        tombstones.map(|it| record::write(&self.id, &it)).collect()
+        tombstones
+            .map(|it| encode(self.protocol, &self.id, &it))
+            .collect()
     }
 
     /// Gives every member a whole session, after a load or a conversion.
@@ -164,7 +171,7 @@ impl ConsumerGroup {
         let classic = self.state.members.get(id).and_then(|m| m.classic.as_ref());
         let timeout = match classic {
             Some(classic) => classic.session_timeout,
-            None => sh.cluster.consumer_timing(&self.id).session_timeout,
+            None => sh.cluster.timing(self.protocol, &self.id).session_timeout,
         };
         sh.rearm(&self.id, Kind::Session(id.clone()), now.instant + timeout);
     }
@@ -193,7 +200,9 @@ impl ConsumerGroup {
                 "did not revoke its partitions within the rebalance timeout",
             ),
             Kind::Downgrade => return self.downgrade(sh, now),
-            Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Expiry => return None,
+            Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Assign | Kind::Expiry => {
+                return None;
+            }
         };
         let (_, mut outcome) = self.draft(sh, now, |draft| {
             draft.remove_member(id, reason);
@@ -262,7 +271,11 @@ impl ConsumerGroup {
     }
 
     pub(crate) fn state(&self) -> GroupState {
-        self.state.group_state()
+        match self.state.group_state() {
+            // Its members never wait for each other.
+            _ if self.protocol == GroupProtocol::Share && self.members() > 0 => GroupState::Stable,
+            state => state,
+        }
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -294,5 +307,12 @@ impl ConsumerGroup {
         let mut matched = self.matched.keys();
         assert!(matched.all(|pattern| self.state.patterns.contains_key(pattern)));
         self.weight()
+    }
+}
+
+fn encode(protocol: GroupProtocol, group: &Str, change: &Change) -> Result<Record, EncodeError> {
+    match protocol == GroupProtocol::Share {
+        true => share_record::write(group, change),
+        false => record::write(group, change),
     }
 }

@@ -24,6 +24,8 @@ pub(crate) enum Kind {
     Rebalance(Str),
     /// The conversion of a consumer group that has only classic members left.
     Downgrade,
+    /// The next target assignment of a Streams group.
+    Assign,
     /// Retention of offsets, and removal of the group.
     Expiry,
 }

@@ -10,6 +10,7 @@ use crate::consumer::Outcome;
 use crate::encoding::Record;
 use crate::reply::{Answer, Reply, Ticket};
 use crate::request::JoinGroup;
+use crate::streams;
 
 /// What a shard decided. The shell appends [`Self::records`] as one batch, if there are any, and
 /// hands the decision back to [`crate::CoordinatorShard::finish`] with the outcome, always.
@@ -55,6 +56,10 @@ pub(crate) enum Step {
     Sync { group: Str },
     /// A consumer group changes, or responds.
     Consumer(Box<Outcome>),
+    /// A Streams group changes, or responds.
+    Streams(Box<streams::Outcome>),
+    /// The state of a share group changes, or is read.
+    Share(Str, Ticket, Box<Reply>),
     /// Offsets are committed.
     Commit {
         group: Str,

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! key:   i16 type, message   type 0, 1 an offset; 2 a classic group;
-//!                            3, 5 to 8 and 16 a consumer group; the rest other kinds of groups
+//!                            3, 5 to 8 and 16 a consumer group; 10 to 14 and 10000 a share group;
+//!                            17 and 19 to 23 a Streams group
 //! value: i16 version, message; none is a tombstone
 //! ```
 //!
-//! Written as Kafka 4.3 writes them, read in all versions that it reads.
+//! Written as Kafka 4.4 writes them, read in all versions that it reads.
 
 use std::fmt;
 
@@ -16,7 +17,9 @@ use chronik_protocol::generated::{
 };
 use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message, Str};
 
+use crate::assignor::Partition;
 use crate::consumer::{self, Change};
+use crate::{share, streams};
 
 /// A record to append. Its timestamp is the time of the call that made it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,6 +78,8 @@ impl From<DecodeError> for ReplayError {
 
 /// The newest type of record of any kind of group.
 const NEWEST_TYPE: i16 = 23;
+/// The type of a share group's state of a partition, which is Chronik's own.
+pub(crate) const SHARE_STATE_TYPE: i16 = 10_000;
 /// The version in which offsets are written.
 const OFFSET_VERSION: i16 = 4;
 /// The version in which group metadata is written: the newest without tagged fields.
@@ -87,7 +92,11 @@ pub(crate) enum GroupRecord {
     Group(GroupMetadataKey, Option<GroupMetadataValue>),
     /// The id of a consumer group, and the new value of one of its keys.
     Consumer(Str, Change),
-    /// Of another kind of group.
+    /// The same for the members of a share group.
+    ShareMembers(Str, Change),
+    ShareState(Str, Partition, Option<share::Stored>),
+    Streams(Str, streams::Change),
+    /// Of a type that only Kafka needs.
     Other,
 }
 
@@ -112,10 +121,24 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRe
             let key = GroupMetadataKey::decode(&mut d, 0)?;
             Ok(GroupRecord::Group(key, read_value(record_type, value)?))
         }
-        3..=NEWEST_TYPE => Ok(match consumer::read_record(record_type, &mut d, value)? {
-            Some((group, change)) => GroupRecord::Consumer(group, change),
-            None => GroupRecord::Other,
-        }),
+        SHARE_STATE_TYPE => {
+            let (group, partition, value) = share::read_record(&mut d, value)?;
+            Ok(GroupRecord::ShareState(group, partition, value))
+        }
+        3..=NEWEST_TYPE => Ok(
+            if let Some((group, change)) = consumer::read_record(record_type, &mut d, value)? {
+                GroupRecord::Consumer(group, change)
+            } else if let Some((group, change)) =
+                consumer::read_share_record(record_type, &mut d, value)?
+            {
+                GroupRecord::ShareMembers(group, change)
+            } else if let Some((group, change)) = streams::read_record(record_type, &mut d, value)?
+            {
+                GroupRecord::Streams(group, change)
+            } else {
+                GroupRecord::Other
+            },
+        ),
         _ => Err(ReplayError::UnknownType(record_type)),
     }
 }
@@ -171,6 +194,18 @@ pub(crate) fn group(
     Ok(Record {
         key: tagged(GroupMetadataKey::RECORD_TYPE, key, 0)?,
         value: value.transpose()?,
+    })
+}
+
+/// A record whose value has version 0, or its tombstone.
+pub(crate) fn record(
+    record_type: i16,
+    key: &impl Message,
+    value: Option<&impl Message>,
+) -> Result<Record, EncodeError> {
+    Ok(Record {
+        key: tagged(record_type, key, 0)?,
+        value: value.map(|value| tagged(0, value, 0)).transpose()?,
     })
 }
 

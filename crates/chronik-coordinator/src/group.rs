@@ -2,31 +2,30 @@
 //!
 //! The offsets belong to the group id and outlive a change of protocol. A group that only stores
 //! offsets is an empty classic group, as in Kafka.
-//!
-//! A conversion writes the tombstones of all keys of the old kind before the first value of the new
-//! kind. So in a compacted log too, a value decides the kind, and a tombstone of another kind is ignored.
 
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use chronik_protocol::generated::list_groups_response::ListedGroup;
-use chronik_protocol::generated::{GroupMetadataKey, GroupMetadataValue};
+use chronik_protocol::generated::GroupMetadataKey;
 use chronik_protocol::{EncodeError, Str};
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
 
-use crate::classic::{self, CONSUMER, ClassicGroup};
-use crate::consumer::{self, Change, ConsumerGroup};
+use crate::classic::{self, ClassicGroup};
+use crate::consumer::ConsumerGroup;
 use crate::deadlines::{Kind, Timer};
 use crate::encoding::Record;
 use crate::events::Events;
 use crate::names::Seeded;
 use crate::offsets::GroupOffsets;
 use crate::request::{OffsetCommit, OffsetFetch};
-use crate::shard::GroupView;
+use crate::share::ShareGroup;
 use crate::shared::Shared;
+use crate::streams::StreamsGroup;
 use crate::{Now, encoding};
 
 mod expiry;
+mod replay;
+mod view;
 
 pub(crate) use expiry::TOMBSTONES_MAX;
 
@@ -45,6 +44,8 @@ pub(crate) struct Group {
 pub(crate) enum GroupKind {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
+    Share(ShareGroup),
+    Streams(StreamsGroup),
 }
 
 /// The state of a group of any kind.
@@ -56,19 +57,22 @@ pub enum GroupState {
     PreparingRebalance,
     /// All members of a classic group have joined; the leader assigns.
     CompletingRebalance,
-    /// A consumer group has changed since its target assignment was computed.
+    /// The topics of a Streams group are missing or wrong.
+    NotReady,
+    /// The group has changed since its target assignment was computed.
     Assigning,
-    /// A member of a consumer group has not reached its target assignment.
+    /// A member has not reached its target assignment.
     Reconciling,
     /// Every member has its assignment, or can fetch it.
     Stable,
 }
 
 impl GroupState {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Empty,
         Self::PreparingRebalance,
         Self::CompletingRebalance,
+        Self::NotReady,
         Self::Assigning,
         Self::Reconciling,
         Self::Stable,
@@ -80,6 +84,7 @@ impl GroupState {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
+            Self::NotReady => "NotReady",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
             Self::Stable => "Stable",
@@ -100,57 +105,52 @@ impl Group {
     pub(crate) fn classic(&mut self) -> Option<&mut ClassicGroup> {
         match &mut self.kind {
             GroupKind::Classic(group) => Some(group),
-            GroupKind::Consumer(_) => None,
+            _ => None,
         }
     }
 
-    pub(crate) fn consumer(&mut self) -> Option<&mut ConsumerGroup> {
+    /// The members of a consumer or share group, if it has this protocol.
+    pub(crate) fn members_of(&mut self, protocol: GroupProtocol) -> Option<&mut ConsumerGroup> {
+        match (&mut self.kind, protocol) {
+            (GroupKind::Consumer(group), GroupProtocol::Consumer) => Some(group),
+            (GroupKind::Share(group), GroupProtocol::Share) => Some(&mut group.members),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn streams(&mut self) -> Option<&mut StreamsGroup> {
         match &mut self.kind {
+            GroupKind::Streams(group) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// `None` for a classic group.
+    pub(crate) const fn protocol(&self) -> Option<GroupProtocol> {
+        match &self.kind {
             GroupKind::Classic(_) => None,
-            GroupKind::Consumer(group) => Some(group),
+            GroupKind::Consumer(_) => Some(GroupProtocol::Consumer),
+            GroupKind::Share(_) => Some(GroupProtocol::Share),
+            GroupKind::Streams(_) => Some(GroupProtocol::Streams),
         }
     }
 
-    /// Applies the record of a classic group.
-    pub(crate) fn apply_classic(&mut self, sh: &mut Shared, value: &GroupMetadataValue) {
-        self.make_classic(sh);
-        if let Some(group) = self.classic() {
-            group.apply(sh, value);
-        }
-    }
-
-    /// Applies a record of a consumer group.
-    pub(crate) fn apply_consumer(&mut self, sh: &mut Shared, change: Change) {
-        if let GroupKind::Classic(group) = &mut self.kind
-            && !change.is_tombstone()
-        {
-            group.drop_everyone(sh);
-            let events = std::mem::take(&mut group.events);
-            self.kind = GroupKind::Consumer(ConsumerGroup::new(&self.id, events));
-        }
-        if let Some(group) = self.consumer() {
-            group.replay(sh, change);
-            if !group.is_stored() {
-                self.make_classic(sh);
-            }
-        }
-    }
-
-    fn make_classic(&mut self, sh: &mut Shared) {
-        if let GroupKind::Consumer(group) = &mut self.kind {
-            group.clear(sh);
-            let mut classic = ClassicGroup::new(&self.id);
-            classic.events = std::mem::take(&mut group.events);
-            self.kind = GroupKind::Classic(classic);
+    /// Starts the timers of members whose timeouts come from the metadata.
+    pub(crate) fn start_timers(&self, sh: &mut Shared, now: Now) {
+        match &self.kind {
+            GroupKind::Classic(_) => {}
+            GroupKind::Consumer(group) => group.start_timers(sh, now),
+            GroupKind::Share(group) => group.members.start_timers(sh, now),
+            GroupKind::Streams(group) => group.start_timers(sh, now),
         }
     }
 
     /// Starts the timers once the log has been read.
     pub(crate) fn loaded(&mut self, sh: &mut Shared, now: Now) {
-        match &mut self.kind {
-            GroupKind::Classic(group) => group.loaded(sh, now),
-            GroupKind::Consumer(group) => group.start_timers(sh, now),
+        if let Some(group) = self.classic() {
+            group.loaded(sh, now);
         }
+        self.start_timers(sh, now);
         let interval = sh.settings.offsets_retention_check_interval;
         let wait = self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
         sh.arm(&self.id, Kind::Expiry, now.instant + wait);
@@ -172,6 +172,8 @@ impl Group {
                 vec![encoding::group(&GroupMetadataKey { group }, None)]
             }
             GroupKind::Consumer(group) => group.tombstones(),
+            GroupKind::Share(group) => group.tombstones(),
+            GroupKind::Streams(group) => group.tombstones(),
         }
     }
 
@@ -186,27 +188,29 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.stored,
             GroupKind::Consumer(group) => group.is_stored(),
+            GroupKind::Share(group) => group.is_stored(),
+            GroupKind::Streams(group) => group.is_stored(),
         }
     }
 
-    fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         match &self.kind {
             GroupKind::Classic(group) => group.is_idle(),
-            GroupKind::Consumer(group) => group.members() == 0,
+            _ => self.members() == 0,
         }
     }
 
     pub(crate) fn group_type(&self) -> &'static str {
-        match &self.kind {
-            GroupKind::Classic(_) => classic::GROUP_TYPE,
-            GroupKind::Consumer(_) => consumer::GROUP_TYPE,
-        }
+        self.protocol()
+            .map_or(classic::GROUP_TYPE, GroupProtocol::name)
     }
 
     pub(crate) fn state(&self) -> GroupState {
         match &self.kind {
             GroupKind::Classic(group) => group.state.into(),
             GroupKind::Consumer(group) => group.state(),
+            GroupKind::Share(group) => group.members.state(),
+            GroupKind::Streams(group) => group.state(),
         }
     }
 
@@ -214,6 +218,8 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.members().len(),
             GroupKind::Consumer(group) => group.members(),
+            GroupKind::Share(group) => group.members.members(),
+            GroupKind::Streams(group) => group.members(),
         }
     }
 
@@ -221,6 +227,8 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => &group.events,
             GroupKind::Consumer(group) => &group.events,
+            GroupKind::Share(group) => &group.members.events,
+            GroupKind::Streams(group) => &group.events,
         }
     }
 
@@ -228,6 +236,8 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.is_subscribed_to(topic),
             GroupKind::Consumer(group) => group.is_subscribed_to(topic),
+            GroupKind::Share(group) => group.members.is_subscribed_to(topic),
+            GroupKind::Streams(group) => group.is_subscribed_to(topic),
         }
     }
 
@@ -244,6 +254,8 @@ impl Group {
             }
             GroupKind::Classic(group) => group.check_commit(sh, now, commit),
             GroupKind::Consumer(group) => group.check_commit(commit, is_transactional),
+            GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
+            GroupKind::Streams(group) => group.check_commit(commit, is_transactional),
         }
     }
 
@@ -252,6 +264,8 @@ impl Group {
             (GroupKind::Consumer(group), Some((member, epoch))) => {
                 group.check_fetch(member, *epoch)
             }
+            (GroupKind::Streams(group), Some((member, epoch))) => group.check_fetch(member, *epoch),
+            (GroupKind::Share(_), _) => Err(ErrorCode::GroupIdNotFound),
             _ => Ok(()),
         }
     }
@@ -259,35 +273,8 @@ impl Group {
     pub(crate) fn check_offset_delete(&self) -> Result<(), ErrorCode> {
         match &self.kind {
             GroupKind::Classic(group) => group.check_offset_delete(),
-            GroupKind::Consumer(_) => Ok(()),
-        }
-    }
-
-    pub(crate) fn list(&self) -> ListedGroup {
-        ListedGroup {
-            group_id: self.id.clone(),
-            protocol_type: match &self.kind {
-                GroupKind::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
-                GroupKind::Consumer(_) => CONSUMER.into(),
-            },
-            group_state: self.state().as_str().into(),
-            group_type: self.group_type().into(),
-        }
-    }
-
-    /// The group with at most `offsets_max` of its offsets; there may be a million.
-    pub(crate) fn view(&self, sh: &Shared, offsets_max: usize) -> GroupView {
-        let view = match &self.kind {
-            GroupKind::Classic(group) => group.view(),
-            GroupKind::Consumer(group) => group.view(sh),
-        };
-        let offsets = self.offsets.iter().take(offsets_max);
-        let offsets = offsets.map(|(topic, index, offset)| (topic.to_owned(), index, offset));
-        GroupView {
-            offsets: offsets.collect(),
-            offsets_left_out: self.offsets.len().saturating_sub(offsets_max),
-            events: self.events().iter().cloned().collect(),
-            ..view
+            GroupKind::Consumer(_) | GroupKind::Streams(_) => Ok(()),
+            GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
         }
     }
 
@@ -301,6 +288,8 @@ impl Group {
         let members = match &self.kind {
             GroupKind::Classic(group) => group.weight(),
             GroupKind::Consumer(group) => group.weight(),
+            GroupKind::Share(group) => group.members.weight() + group.state_bytes(),
+            GroupKind::Streams(group) => group.weight(),
         };
         self.own_weight() + self.offsets.bytes() + members
     }
@@ -319,6 +308,8 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.check_invariants(sh),
             GroupKind::Consumer(group) => group.check_invariants(sh),
+            GroupKind::Share(group) => group.members.check_invariants(sh),
+            GroupKind::Streams(group) => group.check_invariants(sh),
         }
     }
 }

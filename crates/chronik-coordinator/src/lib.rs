@@ -34,19 +34,22 @@ mod names;
 mod offsets;
 mod pending_offsets;
 mod placement;
+mod refusal;
 mod reply;
 mod request;
 mod room;
 mod settings;
 mod shard;
+mod share;
 mod shared;
+mod streams;
 pub mod transaction;
 
 use chronik_types::{Instant, Timestamp};
 
 pub use assignor::Assignor;
-pub use cluster::{ClusterMetadata, ConsumerTiming};
-pub use consumer::{ConsumerHeartbeat, PatternMatch, Refusal};
+pub use cluster::{ClusterMetadata, GroupTiming, StreamsConfig};
+pub use consumer::{ConsumerHeartbeat, PatternMatch};
 pub use coordinator_shard::CoordinatorShard;
 pub use decision::{AppendFailed, BatchKind, Decision, FollowUp};
 pub use encoding::{Record, ReplayError};
@@ -54,15 +57,22 @@ pub use events::GroupEvent;
 pub use group::GroupState;
 pub use offsets::Committed;
 pub use placement::partition_of;
+pub use refusal::Refusal;
 pub use reply::{After, Answer, Reply, Ticket};
 pub use request::{
     Client, CommitPartition, CommitTopic, DeleteTopic, FetchTopic, Heartbeat, JoinGroup,
     LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request,
-    SyncGroup, TxnOffsetCommit,
+    ShareRequest, SyncGroup, TxnOffsetCommit,
 };
 pub use room::CoordinatorMemory;
 pub use settings::Settings;
 pub use shard::{Facts, GroupShard, GroupView, MemberView};
+pub use share::{
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
+    DeliverySettings, ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot,
+    StoredRange, StoredState,
+};
+pub use streams::{InternalTopic, StreamsHeartbeat};
 
 /// The moment of a call: sessions run on the monotonic clock, retention on the wall's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

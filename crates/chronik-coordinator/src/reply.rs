@@ -6,11 +6,16 @@ use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
 use chronik_protocol::generated::list_groups_response::ListedGroup;
 use chronik_protocol::generated::offset_fetch_response::OffsetFetchResponseGroup;
+use chronik_protocol::generated::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
 use chronik_protocol::generated::{
     ConsumerGroupHeartbeatResponse, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse,
-    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse,
+    OffsetCommitResponse, OffsetDeleteResponse, StreamsGroupHeartbeatResponse, SyncGroupResponse,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
+
+use crate::refusal::Refusal;
+use crate::share::{ShareOffset, ShareResult};
+use crate::streams::InternalTopic;
 
 /// A request that waits for its answer. The shell chooses numbers that do not repeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -30,7 +35,7 @@ pub enum Reply {
     Heartbeat(HeartbeatResponse),
     /// To LeaveGroup.
     LeaveGroup(LeaveGroupResponse),
-    /// To ConsumerGroupHeartbeat.
+    /// To ConsumerGroupHeartbeat and ShareGroupHeartbeat.
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To ConsumerGroupHeartbeat, which had no effect: the shell matches the member's regular
     /// expression against the topics, and repeats the request with the result.
@@ -40,8 +45,18 @@ pub enum Reply {
         /// Whether the group has no earlier result for it.
         is_new: bool,
     },
-    /// To ConsumerGroupDescribe, for the groups of this shard.
+    /// To ConsumerGroupDescribe and ShareGroupDescribe, for the groups of this shard.
     DescribeConsumerGroups(Vec<DescribedConsumerGroup>),
+    /// To a description of groups of any protocol; `None` for a classic or missing group.
+    DescribeAnyGroups(Vec<Option<(GroupProtocol, DescribedConsumerGroup)>>),
+    /// To the operations of a leader, in their order.
+    ShareResults(Result<Vec<ShareResult>, Refusal>),
+    /// The offsets of a share group that were listed or deleted.
+    ShareOffsets(Result<Vec<ShareOffset>, Refusal>),
+    /// To StreamsGroupHeartbeat, with the internal topics that the shell creates.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse>, Vec<InternalTopic>),
+    /// To StreamsGroupDescribe, for the groups of this shard.
+    DescribeStreamsGroups(Vec<DescribedStreamsGroup>),
     /// To OffsetCommit and TxnOffsetCommit; names and topic ids as in the request.
     OffsetCommit(OffsetCommitResponse),
     /// To a marker.

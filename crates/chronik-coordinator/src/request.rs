@@ -15,6 +15,8 @@ use chronik_types::{
 };
 
 use crate::consumer::ConsumerHeartbeat;
+use crate::share::ShareOperation;
+use crate::streams::StreamsHeartbeat;
 
 /// A request to the groups of one shard. One that names several groups comes once per shard, with
 /// the groups that hash there.
@@ -28,10 +30,20 @@ pub enum Request {
     Heartbeat(Heartbeat),
     /// Remove members.
     LeaveGroup(LeaveGroup),
-    /// Join, stay in or leave a consumer group.
+    /// Join, stay in or leave a consumer or share group.
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// Describe consumer groups by id.
     DescribeConsumerGroups(Vec<Str>),
+    /// Describe share groups by id, in the form of consumer groups.
+    DescribeShareGroups(Vec<Str>),
+    /// Describe groups of any protocol but the classic one, in the form of consumer groups.
+    DescribeAnyGroups(Vec<Str>),
+    /// Read or change the state of a share group.
+    Share(Str, ShareRequest),
+    /// Join, stay in or leave a Streams group.
+    StreamsHeartbeat(StreamsHeartbeat),
+    /// Describe Streams groups by id.
+    DescribeStreamsGroups(Vec<Str>),
     /// Commit offsets.
     OffsetCommit(OffsetCommit),
     /// Commit offsets in a transaction.
@@ -48,6 +60,19 @@ pub enum Request {
     ListGroups(ListGroups),
     /// Delete groups by id.
     DeleteGroups(Vec<Str>),
+}
+
+/// A request about the state of a share group's partitions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ShareRequest {
+    /// The operations of a leader, at most one for each partition.
+    Operate(Vec<(TopicId, PartitionId, ShareOperation)>),
+    /// List the offsets.
+    Describe,
+    /// Set start offsets of a group without members, which need not exist.
+    Reset(Vec<(TopicId, PartitionId, Offset)>),
+    /// Delete the states of topics from a group without members.
+    Delete(Vec<TopicId>),
 }
 
 /// The most protocols of a member; clients have a few. Choosing one looks at those of all members.

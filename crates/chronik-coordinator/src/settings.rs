@@ -19,6 +19,10 @@ pub struct Settings {
     pub group_size_max: usize,
     /// `group.consumer.max.size`, in members.
     pub consumer_group_size_max: usize,
+    /// `group.share.max.size`, in members.
+    pub share_group_size_max: usize,
+    /// `group.streams.max.size`, in members.
+    pub streams_group_size_max: usize,
     /// `group.consumer.assignors`; the first is the default.
     pub assignors: Vec<Assignor>,
     /// Whether `group.consumer.migration.policy` lets a classic group with members become a consumer group.
@@ -61,6 +65,8 @@ impl Default for Settings {
             initial_rebalance_delay: Duration::from_secs(3),
             group_size_max: usize::MAX,
             consumer_group_size_max: usize::MAX,
+            share_group_size_max: 200,
+            streams_group_size_max: usize::MAX,
             assignors: Assignor::ALL.to_vec(),
             may_upgrade: true,
             may_downgrade: true,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{
-    CollectBTree, ErrorCode, Instant, PartitionId, ProducerId, Timestamp, TopicId,
+    CollectBTree, ErrorCode, GroupProtocol, Instant, PartitionId, ProducerId, Timestamp, TopicId,
     TransactionResult, debug_check,
 };
 use chronik_variants::BrokenVariant;
@@ -38,6 +38,8 @@ mod admin;
 mod commit;
 mod consumer;
 mod membership;
+mod share;
+mod streams;
 mod transactions;
 
 /// Numbers of a shard, for metrics.
@@ -49,6 +51,8 @@ pub struct Facts {
     pub preparing_rebalance: usize,
     /// Groups in `CompletingRebalance`.
     pub completing_rebalance: usize,
+    /// Groups in `NotReady`.
+    pub not_ready: usize,
     /// Groups in `Assigning`.
     pub assigning: usize,
     /// Groups in `Reconciling`.
@@ -57,6 +61,10 @@ pub struct Facts {
     pub stable: usize,
     /// Groups of the consumer protocol, in any state.
     pub consumer_groups: usize,
+    /// Share groups, in any state.
+    pub share_groups: usize,
+    /// Streams groups, in any state.
+    pub streams_groups: usize,
     /// Committed offsets of all groups.
     pub offsets: usize,
     /// Offsets of open transactions.
@@ -70,15 +78,15 @@ pub struct Facts {
 pub struct GroupView {
     /// Its id.
     pub id: Str,
-    /// `classic` or `consumer`.
+    /// `classic`, or the name of its [`GroupProtocol`].
     pub group_type: &'static str,
     /// Its state.
     pub state: GroupState,
-    /// Its generation, 0 before the first; or the epoch of a consumer group.
+    /// Its generation, 0 before the first; or the group epoch.
     pub generation: i32,
     /// What it is about.
     pub protocol_type: Option<Str>,
-    /// The protocol of the generation, or the assignor of a consumer group.
+    /// The protocol of the generation, or the server-side assignor.
     pub protocol: Option<Str>,
     /// The member that assigns.
     pub leader: Option<Str>,
@@ -216,7 +224,16 @@ impl CoordinatorShard for GroupShard {
             Request::Heartbeat(heartbeat) => self.heartbeat(now, &heartbeat, ticket),
             Request::LeaveGroup(leave) => self.leave(now, &leave, ticket),
             Request::ConsumerHeartbeat(beat) => self.consumer_heartbeat(now, &beat, ticket),
-            Request::DescribeConsumerGroups(ids) => self.describe_consumer_groups(&ids, ticket),
+            Request::DescribeConsumerGroups(ids) => {
+                self.describe_members(GroupProtocol::Consumer, &ids, ticket)
+            }
+            Request::DescribeShareGroups(ids) => {
+                self.describe_members(GroupProtocol::Share, &ids, ticket)
+            }
+            Request::DescribeAnyGroups(ids) => self.describe_any(&ids, ticket),
+            Request::Share(group, request) => self.share(now, group, request, ticket),
+            Request::StreamsHeartbeat(beat) => self.streams_heartbeat(now, beat, ticket),
+            Request::DescribeStreamsGroups(ids) => self.describe_streams_groups(&ids, ticket),
             Request::OffsetCommit(commit) => self.commit(now, commit, None, ticket),
             Request::TxnOffsetCommit(request) => {
                 let producer = (request.producer_id, request.producer_epoch);
@@ -259,6 +276,8 @@ impl CoordinatorShard for GroupShard {
                     Step::Nothing
                 }
                 (GroupKind::Consumer(group), kind) => group.timer_is_due(sh, now, kind).into(),
+                (GroupKind::Share(group), kind) => group.members.timer_is_due(sh, now, kind).into(),
+                (GroupKind::Streams(group), kind) => group.timer_is_due(sh, now, kind),
             };
             self.remove_if_gone(&id);
             let sh = &self.shared;
@@ -332,8 +351,8 @@ impl CoordinatorShard for GroupShard {
         }
         self.shared.cluster = metadata;
         if known == 0 {
-            // The session timeouts of consumer groups were not known when the log was loaded.
-            for group in self.groups.values_mut().filter_map(Group::consumer) {
+            // The session timeouts of the groups were not known when the log was loaded.
+            for group in self.groups.values() {
                 group.start_timers(&mut self.shared, now);
             }
         }
@@ -425,11 +444,17 @@ impl GroupShard {
             ..Facts::default()
         };
         for group in self.groups.values() {
-            facts.consumer_groups += usize::from(matches!(group.kind, GroupKind::Consumer(_)));
+            match group.protocol() {
+                None => {}
+                Some(GroupProtocol::Consumer) => facts.consumer_groups += 1,
+                Some(GroupProtocol::Share) => facts.share_groups += 1,
+                Some(GroupProtocol::Streams) => facts.streams_groups += 1,
+            }
             *match group.state() {
                 GroupState::Empty => &mut facts.empty,
                 GroupState::PreparingRebalance => &mut facts.preparing_rebalance,
                 GroupState::CompletingRebalance => &mut facts.completing_rebalance,
+                GroupState::NotReady => &mut facts.not_ready,
                 GroupState::Assigning => &mut facts.assigning,
                 GroupState::Reconciling => &mut facts.reconciling,
                 GroupState::Stable => &mut facts.stable,
@@ -489,7 +514,7 @@ impl GroupShard {
         let groups = self.groups.values();
         let groups = groups.filter(move |group| (group.members() > 0) == have_members);
         groups.flat_map(|group| {
-            let offsets = group.offsets.iter();
+            let offsets = group.positions(&self.shared);
             offsets.map(|(topic, partition, committed)| (&group.id, topic, partition, committed))
         })
     }
@@ -519,6 +544,10 @@ impl GroupShard {
             Step::Nothing | Step::Replace(_) => {}
             Step::Join(join, ticket) => self.finish_join(now, *join, ticket, appended),
             Step::Consumer(outcome) => self.finish_consumer(now, *outcome, appended),
+            Step::Streams(outcome) => self.finish_streams(now, &outcome, appended),
+            Step::Share(group, ticket, reply) => {
+                self.finish_share(now, (group, ticket, *reply), appended)
+            }
             Step::Sync { group } => {
                 if let Some(group) = self.groups.get_mut(&group).and_then(Group::classic) {
                     group.finish_sync(&mut self.shared, now, appended);
@@ -589,7 +618,25 @@ impl GroupShard {
             GroupRecord::Consumer(id, change) => {
                 let is_tombstone = change.is_tombstone();
                 let at = self.group_or_new(&id);
-                self.groups[at].apply_consumer(&mut self.shared, change);
+                self.groups[at].apply_members(&mut self.shared, GroupProtocol::Consumer, change);
+                return Ok(is_tombstone.then_some(id));
+            }
+            GroupRecord::ShareMembers(id, change) => {
+                let is_tombstone = change.is_tombstone();
+                let at = self.group_or_new(&id);
+                self.groups[at].apply_members(&mut self.shared, GroupProtocol::Share, change);
+                return Ok(is_tombstone.then_some(id));
+            }
+            GroupRecord::ShareState(id, partition, value) => {
+                let is_tombstone = value.is_none();
+                let at = self.group_or_new(&id);
+                self.groups[at].apply_share_state(&mut self.shared, partition, value);
+                return Ok(is_tombstone.then_some(id));
+            }
+            GroupRecord::Streams(id, change) => {
+                let is_tombstone = change.is_tombstone();
+                let at = self.group_or_new(&id);
+                self.groups[at].apply_streams(&mut self.shared, change);
                 return Ok(is_tombstone.then_some(id));
             }
             GroupRecord::Other => {}

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_protocol::{BatchBuilder, BatchHeader, EncodeError, Str};
-use chronik_types::Instant;
+use chronik_types::{ErrorCode, Instant};
 
 use crate::Now;
 use crate::cluster::{ClusterMetadata, NoMetadata};
 use crate::deadlines::{Deadlines, Kind, Timer};
 use crate::encoding::Record;
 use crate::pending_offsets::PendingOffsets;
+use crate::refusal::Refusal;
 use crate::reply::{After, Answer, Reply, Ticket};
 use crate::room::Charge;
 use crate::settings::Settings;
@@ -120,6 +121,32 @@ impl Shared {
     pub(crate) fn hold(&mut self, before: usize, after: usize) {
         self.held_bytes = self.held_bytes - before + after;
         self.charge.change(before, after);
+    }
+
+    /// Refuses growth of members beyond the budget (I14). Existing members get the larger allowance.
+    /// For a new member, `admission` is what its group needs besides.
+    pub(crate) fn check_growth(
+        &self,
+        growth: usize,
+        admission: Option<usize>,
+    ) -> Result<(), Refusal> {
+        let fits = match admission {
+            Some(own) => {
+                self.charge.fits(growth + own)
+                    && self.held_bytes + growth <= self.settings.held_bytes_max
+            }
+            None => growth == 0 || self.charge.fits_known(growth),
+        };
+        if fits {
+            return Ok(());
+        }
+        let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise chronik.memory.budget.bytes.";
+        // Clients treat the first as fatal, which must not stop a running application.
+        let code = match admission {
+            Some(_) => ErrorCode::GroupMaxSizeReached,
+            None => ErrorCode::CoordinatorNotAvailable,
+        };
+        Err(Refusal::new(code, message))
     }
 
     pub(crate) fn arm(&mut self, group: &Str, kind: Kind, at: Instant) {

@@ -76,6 +76,20 @@ pub enum BrokenVariant {
     NoTransactionTimeout,
     /// Recovery forgets the open transactions of a partition.
     OpenTransactionsLost,
+    /// A member of a consumer group gets a partition that another member still holds.
+    AssignedBeforeRevoked,
+    /// A member that waits for a partition does not get it once it is free.
+    WaitingMemberForgotten,
+    /// An acknowledgement is confirmed before its snapshot is committed.
+    AcknowledgedBeforeStored,
+    /// The coordinator confirms the snapshots of a replaced leader.
+    ShareLeaderNotFenced,
+    /// A new leader gets only the start offset of a share group's state.
+    ShareRangesLost,
+    /// A snapshot stores acquired records as accepted.
+    AcquiredStoredAsAccepted,
+    /// Acquisition locks never time out.
+    ShareLocksNeverExpire,
 }
 
 #[cfg(not(feature = "sim"))]

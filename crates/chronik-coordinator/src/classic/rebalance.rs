@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::Str;
-use chronik_types::{CollectBTree, ErrorCode};
+use chronik_types::{CollectBTree, ErrorCode, REBALANCE_STARTED};
 
 use super::{ClassicGroup, ClassicState, JoinPhase, answer_join, answer_sync, sync_error};
 use crate::Now;
@@ -41,7 +41,7 @@ impl ClassicGroup {
         self.sync_ends = None;
         let was_empty = self.state == ClassicState::Empty;
         self.set_state(ClassicState::PreparingRebalance, now);
-        self.event(sh, now, format!("rebalance started: {reason}"));
+        self.event(sh, now, format!("{REBALANCE_STARTED}{reason}"));
         if was_empty {
             let delay = sh.settings.initial_rebalance_delay;
             let left = self.rebalance_timeout().saturating_sub(delay);

@@ -16,7 +16,6 @@ use chronik_types::{CollectBTree, ErrorCode, TopicId};
 
 use super::draft::Draft;
 use super::member::{ClassicMember, Member, topic_list};
-use super::request::Refusal;
 use super::state::{Change, State};
 use super::{ConsumerGroup, Outcome, RebalanceTimer};
 use crate::Now;
@@ -25,6 +24,7 @@ use crate::classic::member::{detached, new_id};
 use crate::classic::{CONSUMER, join_error, left, subscription, sync_error, words};
 use crate::cluster::ClusterMetadata;
 use crate::deadlines::Kind;
+use crate::refusal::Refusal;
 use crate::reply::{Reply, Ticket};
 use crate::request::{
     Heartbeat, JoinGroup, LeaveGroup, Leaver, PROTOCOLS_MAX, Protocol, SyncGroup, not_empty,

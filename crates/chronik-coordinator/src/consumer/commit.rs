@@ -40,7 +40,10 @@ impl ConsumerGroup {
             epoch == current.epoch
                 || epoch < current.epoch && commit.topics.iter().all(|it| was_held(it, epoch))
         });
-        match (is_valid, has_generation) {
+        match (
+            is_valid,
+            self.state.is_classic(id) || !commit.tells_group_not_found,
+        ) {
             (true, _) => Ok(()),
             (false, true) => Err(ErrorCode::IllegalGeneration),
             (false, false) => Err(ErrorCode::StaleMemberEpoch),

@@ -4,21 +4,23 @@
 //! end all changes are undone: the state follows only records that were appended (I9).
 
 use chronik_protocol::Str;
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::member::{Member, STATIC_LEAVE_EPOCH, topic_list};
-use super::request::{PatternMatch, Refusal};
+use super::request::PatternMatch;
 use super::state::{Change, GroupEpoch, Matches, State, TargetEpoch};
-use super::{ConsumerGroup, Outcome, record};
+use super::{ConsumerGroup, Outcome, encode};
 use crate::Now;
 use crate::classic::member::truncated;
 use crate::group::{GroupState, group_weight};
+use crate::refusal::Refusal;
 use crate::shared::Shared;
 
 /// The most regular expressions in one group.
 const PATTERNS_MAX: usize = 1_000;
 
 pub(super) struct Draft<'a> {
+    pub(super) protocol: GroupProtocol,
     pub(super) state: &'a mut State,
     pub(super) sh: &'a mut Shared,
     pub(super) now: Now,
@@ -47,6 +49,7 @@ impl ConsumerGroup {
         };
         let mut draft = Draft {
             are_topics_checked: self.topics_checked == Some(sh.cluster.version()),
+            protocol: self.protocol,
             state: &mut self.state,
             sh,
             now,
@@ -73,7 +76,8 @@ impl ConsumerGroup {
 impl Draft<'_> {
     pub(super) fn write(&mut self, change: Change) {
         if !self.sh.unwritable {
-            self.sh.record(record::write(&self.outcome.group, &change));
+            self.sh
+                .record(encode(self.protocol, &self.outcome.group, &change));
         }
         self.undo.push(self.state.apply(change));
     }
@@ -93,26 +97,11 @@ impl Draft<'_> {
         self.outcome
     }
 
-    /// Refuses growth beyond the budget (I14). Existing members get the larger allowance.
     fn check_memory(&self, before: usize, is_new_group: bool) -> Result<(), Refusal> {
-        let sh = &self.sh;
         let growth = self.state.bytes().saturating_sub(before);
-        let fits = if self.has_new_member {
-            let own = usize::from(is_new_group) * group_weight(&self.outcome.group);
-            sh.charge.fits(growth + own) && sh.held_bytes + growth <= sh.settings.held_bytes_max
-        } else {
-            growth == 0 || sh.charge.fits_known(growth)
-        };
-        if fits {
-            return Ok(());
-        }
-        let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise chronik.memory.budget.bytes.";
-        // Clients treat the first as fatal, which must not stop a running application.
-        let code = match self.has_new_member {
-            true => ErrorCode::GroupMaxSizeReached,
-            false => ErrorCode::CoordinatorNotAvailable,
-        };
-        Err(Refusal::new(code, message))
+        let own = usize::from(is_new_group) * group_weight(&self.outcome.group);
+        self.sh
+            .check_growth(growth, self.has_new_member.then_some(own))
     }
 
     pub(super) fn needs_rebalance(&mut self, reason: impl FnOnce() -> String) {
@@ -137,11 +126,14 @@ impl Draft<'_> {
             }
             self.replace(&old, id);
         } else if !self.state.members.contains_key(id) {
-            let max = self.sh.settings.consumer_group_size_max;
+            let max = match self.protocol == GroupProtocol::Share {
+                true => self.sh.settings.share_group_size_max,
+                false => self.sh.settings.consumer_group_size_max,
+            };
+            let kind = self.protocol.name();
             if self.state.members.len() >= max {
-                let message = format!(
-                    "The consumer group has reached its maximum capacity of {max} members."
-                );
+                let message =
+                    format!("The {kind} group has reached its maximum capacity of {max} members.");
                 return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
             }
             self.has_new_member = true;
@@ -281,11 +273,7 @@ impl Draft<'_> {
             self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
             self.outcome.events.push("the group is empty".to_owned());
         } else {
-            // Members that start together count as one rebalance, as in a classic group.
-            let event = match self.was_rebalancing {
-                true => format!("rebalance continues: {reason}"),
-                false => format!("rebalance started: {reason}"),
-            };
+            let event = crate::events::rebalance(self.was_rebalancing, &reason);
             self.outcome.events.push(event);
         }
     }

@@ -5,17 +5,18 @@ use std::time::Duration;
 use chronik_protocol::Str;
 use chronik_protocol::generated::ConsumerGroupHeartbeatResponse as Response;
 use chronik_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::draft::Draft;
 use super::member::{Current, Member, STATIC_LEAVE_EPOCH};
-use super::request::{ConsumerHeartbeat, Refusal};
+use super::request::ConsumerHeartbeat;
 use super::state::{Change, State};
 use super::{ConsumerGroup, Outcome, RebalanceTimer};
 use crate::Now;
 use crate::assignor::{by_topic, of_topic};
 use crate::classic::member::as_millis;
 use crate::group::Group;
+use crate::refusal::Refusal;
 use crate::reply::{Reply, Ticket};
 use crate::request::not_empty;
 use crate::shared::Shared;
@@ -124,8 +125,14 @@ impl Draft<'_> {
         // A request of the previous epoch may be a late duplicate, whose owned partitions are outdated.
         // It only gets the last response again, so a member is never more than one epoch behind.
         let mut has_changed = false;
-        let owned = beat.owned.as_deref();
-        if !missed_response && let Some(next) = self.state.reconcile(&*self.sh.cluster, id, owned) {
+        let next = match self.protocol == GroupProtocol::Share {
+            _ if missed_response => None,
+            true => self.state.adopt_target(&*self.sh.cluster, id),
+            false => self
+                .state
+                .reconcile(&*self.sh.cluster, id, beat.owned.as_deref()),
+        };
+        if let Some(next) = next {
             has_changed = next.assigned != self.state.current(id).assigned;
             self.outcome.rebalance_timer = match next.revoking.is_empty() {
                 true => RebalanceTimer::Stop,
@@ -136,7 +143,7 @@ impl Draft<'_> {
         self.outcome.member = Some(id.clone());
         let current = self.state.current(id);
         let sends_assignment = beat.is_full() || missed_response || has_changed;
-        let timing = self.sh.cluster.consumer_timing(&self.outcome.group);
+        let timing = self.sh.cluster.timing(self.protocol, &self.outcome.group);
         Ok(Response {
             member_id: Some(id.clone()),
             member_epoch: current.epoch,
@@ -204,9 +211,10 @@ fn check_epoch(current: &Current, beat: &ConsumerHeartbeat) -> Result<(), Refusa
     if sent == known || (sent < known && sent == current.previous_epoch && owns_subset()) {
         return Ok(());
     }
+    let kind = beat.protocol.name();
     let relation = if sent > known { "greater" } else { "smaller" };
     let message = format!(
-        "The consumer group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
+        "The {kind} group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
     );
     Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
 }

@@ -12,7 +12,6 @@ use chronik_types::{CollectBTree, ErrorCode, Timestamp, TopicId};
 use super::classic_members::{owned_partitions, subscriber};
 use super::draft::Draft;
 use super::member::{ClassicMember, Current, Held, Member};
-use super::request::Refusal;
 use super::state::{Change, GroupEpoch, TargetEpoch};
 use super::{ConsumerGroup, Outcome};
 use crate::assignor::{Partitions, of_topic};
@@ -20,6 +19,7 @@ use crate::classic::member::{self as classic, as_millis};
 use crate::classic::{CONSUMER, ClassicGroup, subscription};
 use crate::deadlines::Kind;
 use crate::group::{Group, GroupKind};
+use crate::refusal::Refusal;
 use crate::shared::Shared;
 use crate::{Now, encoding};
 

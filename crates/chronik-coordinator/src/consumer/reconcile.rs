@@ -13,6 +13,7 @@
 
 use chronik_protocol::Str;
 use chronik_types::{CollectBTree, TopicId};
+use chronik_variants::BrokenVariant;
 
 use super::member::{Current, Held};
 use super::state::State;
@@ -53,14 +54,17 @@ impl State {
             });
         }
         for partition in &target {
-            if !self.is_held_by_other(current, partition) {
+            if !self.is_held_by_other(current, partition)
+                || BrokenVariant::AssignedBeforeRevoked.is_active()
+            {
                 assigned.entry(*partition).or_insert(epoch);
             }
         }
         let mut next = Current {
             epoch,
             previous_epoch: current.previous_epoch,
-            is_waiting: assigned.len() < target.len(),
+            is_waiting: assigned.len() < target.len()
+                && !BrokenVariant::WaitingMemberForgotten.is_active(),
             assigned,
             revoking: Held::new(),
         };
@@ -69,6 +73,22 @@ impl State {
         }
         next.previous_epoch = current.epoch;
         Some(next)
+    }
+
+    /// The next assignment of a member of a share group, if it changes.
+    pub(super) fn adopt_target(&self, cluster: &dyn ClusterMetadata, id: &Str) -> Option<Current> {
+        let (current, epoch) = (self.current(id), self.assignment_epoch());
+        if current.epoch == epoch && !self.is_target_stale() {
+            return None;
+        }
+        let target = self.subscribed_target(cluster, id).into_iter();
+        let assigned: Held = target.map(|partition| (partition, 0)).collect_btree();
+        (current.epoch != epoch || current.assigned != assigned).then(|| Current {
+            epoch,
+            previous_epoch: current.epoch,
+            assigned,
+            ..Current::default()
+        })
     }
 
     /// The member's target without topics that it no longer subscribes to (KAFKA-19431).

@@ -36,7 +36,7 @@ use super::member::{ClassicMember, Current, Held, Member, topic_list};
 use super::state::{Change, GroupEpoch, Matches, TargetEpoch};
 use crate::assignor::{Partitions, by_topic, of_topic};
 use crate::classic::member::as_millis;
-use crate::encoding::{Record, ReplayError, read_value, tagged};
+use crate::encoding::{Record, ReplayError, read_value, record};
 use crate::request::{Client, Protocol, millis, not_empty};
 
 /// Kafka's member states.
@@ -104,7 +104,11 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
                 epoch: value.epoch,
                 metadata_hash: value.topics_hash,
             });
-            record(GroupKey::RECORD_TYPE, &GroupKey { group_id }, value)
+            record(
+                GroupKey::RECORD_TYPE,
+                &GroupKey { group_id },
+                value.as_ref(),
+            )
         }
         Change::TargetEpoch(value) => {
             let value = value.map(|value| TargetEpochValue {
@@ -112,7 +116,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
                 assignment_timestamp: value.at.as_millis(),
             });
             let key = TargetEpochKey { group_id };
-            record(TargetEpochKey::RECORD_TYPE, &key, value)
+            record(TargetEpochKey::RECORD_TYPE, &key, value.as_ref())
         }
         Change::Member(id, value) => {
             let key = MemberKey {
@@ -122,7 +126,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
             record(
                 MemberKey::RECORD_TYPE,
                 &key,
-                value.as_deref().map(write_member),
+                value.as_deref().map(write_member).as_ref(),
             )
         }
         Change::Current(id, value) => {
@@ -133,7 +137,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
             record(
                 CurrentKey::RECORD_TYPE,
                 &key,
-                value.as_ref().map(write_current),
+                value.as_ref().map(write_current).as_ref(),
             )
         }
         Change::Target(id, value) => {
@@ -144,7 +148,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
             record(
                 TargetKey::RECORD_TYPE,
                 &key,
-                value.as_ref().map(write_target),
+                value.as_ref().map(write_target).as_ref(),
             )
         }
         Change::Pattern(pattern, value) => {
@@ -157,20 +161,9 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
                 version: value.metadata_version,
                 timestamp: value.at.as_millis(),
             });
-            record(PatternKey::RECORD_TYPE, &key, value)
+            record(PatternKey::RECORD_TYPE, &key, value.as_ref())
         }
     }
-}
-
-fn record(
-    record_type: i16,
-    key: &impl Message,
-    value: Option<impl Message>,
-) -> Result<Record, EncodeError> {
-    Ok(Record {
-        key: tagged(record_type, key, 0)?,
-        value: value.map(|value| tagged(0, &value, 0)).transpose()?,
-    })
 }
 
 fn read_member(value: MemberValue) -> Member {

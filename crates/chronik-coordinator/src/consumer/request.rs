@@ -1,21 +1,26 @@
-//! ConsumerGroupHeartbeat without the sentinels of the wire, and the checks that need no group.
+//! ConsumerGroupHeartbeat and ShareGroupHeartbeat without the sentinels of the wire, and the checks that need no group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_protocol::Str;
-use chronik_protocol::generated::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use chronik_types::{ErrorCode, TopicId, Uuid};
+use chronik_protocol::generated::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest,
+};
+use chronik_types::{ErrorCode, GroupProtocol, TopicId, Uuid};
 
 use super::member::{STATIC_LEAVE_EPOCH, topic_list};
+use crate::refusal::Refusal;
 use crate::request::{Client, millis};
 
 /// The longest member, instance or rack id, in bytes. Ids are part of keys and of timers.
-const ID_BYTES_MAX: usize = 1024;
+pub(crate) const ID_BYTES_MAX: usize = 1024;
 
-/// ConsumerGroupHeartbeat v0-1. A field that is `None` has not changed since the last heartbeat.
+/// ConsumerGroupHeartbeat v0-1 or ShareGroupHeartbeat v1. A field that is `None` has not changed since
+/// the last heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsumerHeartbeat {
+    pub(crate) protocol: GroupProtocol,
     pub(crate) group: Str,
     pub(super) member: Str,
     /// 0 joins, -1 leaves, and -2 leaves until the instance comes back.
@@ -44,30 +49,11 @@ pub struct PatternMatch {
     pub topics: Option<Vec<Str>>,
 }
 
-/// The error of a request to a consumer group.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refusal {
-    /// Its code.
-    pub code: ErrorCode,
-    /// Its cause.
-    pub message: String,
-}
-
-impl Refusal {
-    /// An error with a message.
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        let message = message.into();
-        Self { code, message }
-    }
-}
-
 impl From<Refusal> for ConsumerGroupHeartbeatResponse {
     fn from(refusal: Refusal) -> Self {
-        // A message may quote ids, and must fit into a string of the protocol.
-        let message = crate::classic::member::truncated(&refusal.message, 4096);
         Self {
             error_code: refusal.code.code(),
-            error_message: Some(message.into()),
+            error_message: refusal.text(),
             ..Self::default()
         }
     }
@@ -88,6 +74,7 @@ impl ConsumerHeartbeat {
             topics.collect()
         });
         Ok(Self {
+            protocol: GroupProtocol::Consumer,
             group: request.group_id,
             member: match request.member_id.is_empty() {
                 true => new_member.to_string().into(),
@@ -105,6 +92,34 @@ impl ConsumerHeartbeat {
             owned,
             matched: None,
         })
+    }
+
+    /// Validates the request of a member of a share group, which reports no partitions.
+    pub fn from_share_wire(
+        request: ShareGroupHeartbeatRequest,
+        client: Client,
+    ) -> Result<Self, Refusal> {
+        let invalid = |why| Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        let (epoch, topics) = (request.member_epoch, request.subscribed_topic_names);
+        if epoch == 0 && topics.as_ref().is_none_or(Vec::is_empty) {
+            return invalid("SubscribedTopicNames must be set in first request.");
+        }
+        if epoch < -1 {
+            return invalid("MemberEpoch is invalid.");
+        }
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: request.group_id,
+            member_id: request.member_id,
+            member_epoch: epoch,
+            rack_id: request.rack_id,
+            rebalance_timeout_ms: 0,
+            subscribed_topic_names: topics,
+            topic_partitions: Some(Vec::new()),
+            ..ConsumerGroupHeartbeatRequest::default()
+        };
+        let beat = Self::from_wire(request, 1, client, Uuid::ZERO)?;
+        let protocol = GroupProtocol::Share;
+        Ok(Self { protocol, ..beat })
     }
 
     pub(crate) fn is_join(&self) -> bool {

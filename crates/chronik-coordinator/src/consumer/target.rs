@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use chronik_protocol::Str;
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, GroupProtocol};
 
 use super::draft::Draft;
 use super::member::Member;
 use super::state::{Change, State, TargetEpoch};
-use crate::assignor::{Assignor, Input, Partitions, Subscriber, Topic};
+use crate::assignor::{Assignor, Input, Partitions, Subscriber, Topic, simple};
 use crate::cluster::ClusterMetadata;
 
 impl Draft<'_> {
@@ -18,7 +18,11 @@ impl Draft<'_> {
             return;
         }
         let assignor = self.state.assignor(&self.sh.settings.assignors);
-        let changed = self.state.assign(assignor, &*self.sh.cluster);
+        let assign = |input: &Input<'_>| match self.protocol == GroupProtocol::Share {
+            true => simple::assign(input),
+            false => assignor.assign(input),
+        };
+        let changed = self.state.assign(&assign, &*self.sh.cluster);
         for (written, (id, target)) in changed.into_iter().enumerate() {
             // The epoch stays stale, so the next heartbeat writes more. Until then two targets may
             // overlap, which is safe: a member takes only partitions that are free.
@@ -32,7 +36,7 @@ impl Draft<'_> {
     }
 
     fn may_assign(&self) -> bool {
-        let timing = self.sh.cluster.consumer_timing(&self.outcome.group);
+        let timing = self.sh.cluster.timing(self.protocol, &self.outcome.group);
         // The wall clock of another coordinator may have been ahead.
         let has_passed = |target: TargetEpoch| {
             let elapsed = self.now.wall.as_millis().abs_diff(target.at.as_millis());
@@ -67,7 +71,11 @@ impl State {
     }
 
     /// Runs the assignor, and returns the targets that differ from the stored ones.
-    fn assign(&self, assignor: Assignor, cluster: &dyn ClusterMetadata) -> Vec<(Str, Partitions)> {
+    fn assign(
+        &self,
+        assign: &dyn Fn(&Input<'_>) -> Vec<Partitions>,
+        cluster: &dyn ClusterMetadata,
+    ) -> Vec<(Str, Partitions)> {
         let members = self.members.iter().map(|(id, member)| {
             let order = (member.instance.is_none(), member.instance.as_ref(), id);
             (order, member)
@@ -107,7 +115,7 @@ impl State {
             members: subscribers,
         };
         let ids = members.keys().map(|(.., id)| *id);
-        let targets = ids.zip(assignor.assign(&input));
+        let targets = ids.zip(assign(&input));
         let changed = targets.filter(|(id, target)| self.targets.get(*id) != Some(target));
         changed.map(|(id, target)| (id.clone(), target)).collect()
     }

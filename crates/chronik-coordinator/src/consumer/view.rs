@@ -1,15 +1,13 @@
-//! A consumer group as ConsumerGroupDescribe and the node's pages show it.
+//! A consumer group as ConsumerGroupDescribe shows it.
 
 use chronik_protocol::generated::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, GroupProtocol};
 
-use super::{ConsumerGroup, GROUP_TYPE};
+use super::ConsumerGroup;
 use crate::assignor::{Partitions, by_topic};
-use crate::classic::CONSUMER;
 use crate::cluster::ClusterMetadata;
-use crate::shard::{GroupView, MemberView};
 use crate::shared::Shared;
 
 impl ConsumerGroup {
@@ -37,33 +35,12 @@ impl ConsumerGroup {
             group_state: self.state().as_str().into(),
             group_epoch: self.state.epoch(),
             assignment_epoch: self.state.assignment_epoch(),
-            assignor_name: self.state.assignor(&sh.settings.assignors).name().into(),
+            assignor_name: match self.protocol == GroupProtocol::Share {
+                true => "simple".into(),
+                false => self.state.assignor(&sh.settings.assignors).name().into(),
+            },
             members: members.collect(),
             ..DescribedGroup::default()
-        }
-    }
-
-    /// The group without its offsets and events.
-    pub(crate) fn view(&self, sh: &Shared) -> GroupView {
-        let members = self.state.members.iter().map(|(id, member)| MemberView {
-            id: id.clone(),
-            instance: member.instance.clone(),
-            client: member.client.clone(),
-            assignment: self.state.encode_assignment(&*sh.cluster, id),
-        });
-        GroupView {
-            id: self.id.clone(),
-            group_type: GROUP_TYPE,
-            state: self.state(),
-            generation: self.state.epoch(),
-            protocol_type: Some(CONSUMER.into()),
-            protocol: Some(self.state.assignor(&sh.settings.assignors).name().into()),
-            leader: None,
-            members: members.collect(),
-            pending_members: 0,
-            offsets: Vec::new(),
-            offsets_left_out: 0,
-            events: Vec::new(),
         }
     }
 }

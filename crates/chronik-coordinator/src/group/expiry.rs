@@ -5,6 +5,7 @@
 //! commit; never those of topics that consumers subscribe to. A group with offsets is checked once in
 //! every `offsets.retention.check.interval.ms`, as in Kafka: retention goes by the wall clock, which can jump.
 //! An open transaction keeps its group and the offsets that it may replace (KAFKA-19163).
+//! The state of a share group expires as a whole, that long after its last member and its last change.
 
 use std::time::Duration;
 
@@ -39,6 +40,17 @@ impl Group {
         let interval = sh.settings.offsets_retention_check_interval;
         if now.is_expiry_suspended {
             return sh.arm(&self.id, Kind::Expiry, now.instant + interval);
+        }
+        if let GroupKind::Share(group) = &self.kind
+            && group.has_state()
+        {
+            let mut expired = group.expired(sh, now).into_iter().take(TOMBSTONES_MAX);
+            let has_some = expired
+                .next()
+                .is_some_and(|first| sh.record_if_it_fits(first));
+            expired.all(|tombstone| sh.record_if_it_fits(tombstone));
+            let wait = if has_some { Duration::ZERO } else { interval };
+            return sh.arm(&self.id, Kind::Expiry, now.instant + wait);
         }
         let expired = self.expired(sh, now);
         let all = expired.len() == self.offsets.len() && !sh.pending_offsets.has_group(&self.id);
@@ -103,6 +115,8 @@ impl Group {
             GroupKind::Classic(group) if group.has_known_subscriptions() => Base::Commit,
             GroupKind::Classic(_) => Base::Never,
             GroupKind::Consumer(group) => group.empty_since().map_or(Base::Commit, Base::CommitOr),
+            GroupKind::Streams(group) => group.empty_since().map_or(Base::Commit, Base::CommitOr),
+            GroupKind::Share(_) => Base::Commit,
         }
     }
 }

@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
-use chronik_types::{CollectBTree, ErrorCode, PartitionId, TopicId};
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, PartitionId, TopicId};
 
 use super::{Expunge, GroupShard};
+use crate::classic;
 use crate::decision::{AppendFailed, Step};
 use crate::group::{Group, GroupKind, GroupState, TOMBSTONES_MAX};
 use crate::pending_offsets::OffsetKey;
 use crate::reply::{After, Reply, Ticket};
 use crate::request::ListGroups;
 use crate::{Now, encoding, offsets};
-use crate::{classic, consumer};
 
 impl GroupShard {
     /// Offsets of topics that are not `known` go, if they tell the topic's id: those of a topic
@@ -118,10 +118,19 @@ impl GroupShard {
         };
         let groups = ids.map(|id| match self.groups.get(id).map(|group| &group.kind) {
             Some(GroupKind::Classic(group)) => group.describe(),
-            Some(GroupKind::Consumer(_)) => not_found(id, "is not a classic group"),
+            Some(_) => not_found(id, "is not a classic group"),
             None => not_found(id, "not found"),
         });
         let reply = Reply::DescribeGroups(groups.collect());
+        self.shared.answer(ticket, reply, After::AfterAppended);
+        Step::Nothing
+    }
+
+    pub(super) fn describe_any(&mut self, ids: &[Str], ticket: Ticket) -> Step {
+        let groups = ids
+            .iter()
+            .map(|id| self.groups.get(id)?.describe_as_consumers(&self.shared));
+        let reply = Reply::DescribeAnyGroups(groups.collect());
         self.shared.answer(ticket, reply, After::AfterAppended);
         Step::Nothing
     }
@@ -135,7 +144,8 @@ impl GroupShard {
         let states: Vec<_> = states
             .filter(|s| lets(&filter.states, s.as_str()))
             .collect();
-        let types = [classic::GROUP_TYPE, consumer::GROUP_TYPE].into_iter();
+        let types = GroupProtocol::ALL.map(GroupProtocol::name).into_iter();
+        let types = types.chain([classic::GROUP_TYPE]);
         let types: Vec<_> = types.filter(|name| lets(&filter.types, name)).collect();
         let groups = self
             .groups
@@ -153,6 +163,7 @@ impl GroupShard {
         let results = ids.map(|id| DeletableGroupResult {
             error_code: self.delete_group(&id).code(),
             group_id: id,
+            error_message: None,
         });
         let results = results.collect();
         Step::DeleteGroups { ticket, results }

@@ -1,19 +1,20 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: finding the group, and responding after the append.
+//! Heartbeats and descriptions of consumer and share groups: finding the group, and responding after the append.
 
 use std::collections::BTreeSet;
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::LeaveGroupResponse;
 use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup;
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::GroupShard;
 use crate::Now;
 use crate::classic::join_error;
-use crate::consumer::{ConsumerGroup, ConsumerHeartbeat, Outcome, Refusal};
+use crate::consumer::{ConsumerGroup, ConsumerHeartbeat, Outcome};
 use crate::decision::{AppendFailed, Step};
 use crate::events::Events;
 use crate::group::{Group, GroupKind};
+use crate::refusal::Refusal;
 use crate::reply::{After, Reply, Ticket};
 
 impl GroupShard {
@@ -29,11 +30,12 @@ impl GroupShard {
             return Step::Nothing;
         }
         let sh = &mut self.shared;
-        if let Some(group) = self.groups.get_mut(&beat.group).and_then(Group::consumer) {
+        let group = self.groups.get_mut(&beat.group);
+        if let Some(group) = group.and_then(|group| group.members_of(beat.protocol)) {
             return group.heartbeat(sh, now, beat, None, ticket).into();
         }
         // The group comes into being when its records are replayed.
-        let mut group = ConsumerGroup::new(&beat.group, Events::default());
+        let mut group = ConsumerGroup::new(&beat.group, beat.protocol, Events::default());
         let replaced = self.groups.get(&beat.group);
         group.heartbeat(sh, now, beat, replaced, ticket).into()
     }
@@ -50,16 +52,17 @@ impl GroupShard {
             return Err(Refusal::new(ErrorCode::UnsupportedAssignor, message));
         }
         let not_found = |message: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
-        match self.groups.get(id).map(|group| &group.kind) {
-            Some(GroupKind::Classic(_)) if !beat.is_join() => {
-                not_found(format!("Group {id} is not a consumer group."))
+        let kind = beat.protocol.name();
+        match self.groups.get(id).map(Group::protocol) {
+            Some(protocol) if protocol == Some(beat.protocol) => Ok(()),
+            Some(None) if beat.is_join() && beat.protocol == GroupProtocol::Consumer => Ok(()),
+            Some(_) => not_found(format!("Group {id} is not a {kind} group.")),
+            None if beat.is_join() && self.groups.len() < settings.groups_max => Ok(()),
+            None if beat.is_join() => Err(Refusal::too_many_groups()),
+            None if beat.protocol == GroupProtocol::Share => {
+                not_found(format!("Share group {id} not found."))
             }
-            None if !beat.is_join() => not_found(format!("Consumer group {id} not found.")),
-            None if self.groups.len() >= settings.groups_max => {
-                let message = "The coordinator has too many groups. Delete unused groups.";
-                Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
-            }
-            Some(_) | None => Ok(()),
+            None => not_found(format!("Consumer group {id} not found.")),
         }
     }
 
@@ -93,17 +96,23 @@ impl GroupShard {
             .map(|group| &mut group.kind)
         {
             Some(GroupKind::Consumer(group)) => group.finish(sh, now, outcome, appended),
+            Some(GroupKind::Share(group)) => group.members.finish(sh, now, outcome, appended),
             Some(GroupKind::Classic(group)) if outcome.is_conversion && appended.is_ok() => {
                 for event in outcome.events {
                     group.events.push(sh, now, group.generation, event);
                 }
                 group.loaded(sh, now);
             }
-            Some(GroupKind::Classic(_)) | None => {}
+            Some(GroupKind::Classic(_) | GroupKind::Streams(_)) | None => {}
         }
     }
 
-    pub(super) fn describe_consumer_groups(&mut self, ids: &[Str], ticket: Ticket) -> Step {
+    pub(super) fn describe_members(
+        &mut self,
+        protocol: GroupProtocol,
+        ids: &[Str],
+        ticket: Ticket,
+    ) -> Step {
         let not_found = |id: &Str, why: &str| DescribedGroup {
             group_id: id.clone(),
             error_code: ErrorCode::GroupIdNotFound.code(),
@@ -112,11 +121,14 @@ impl GroupShard {
         };
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| seen.insert(*id));
-        let groups = ids.map(|id| match self.groups.get(id).map(|group| &group.kind) {
-            Some(GroupKind::Consumer(group)) => group.describe(&self.shared),
-            Some(GroupKind::Classic(_)) => not_found(id, "is not a consumer group"),
-            None => not_found(id, "not found"),
-        });
+        let groups =
+            ids.map(
+                |id| match self.groups.get_mut(id).map(|it| it.members_of(protocol)) {
+                    Some(Some(group)) => group.describe(&self.shared),
+                    Some(None) => not_found(id, &format!("is not a {} group", protocol.name())),
+                    None => not_found(id, "not found"),
+                },
+            );
         let reply = Reply::DescribeConsumerGroups(groups.collect());
         self.shared.answer(ticket, reply, After::AfterAppended);
         Step::Nothing
@@ -132,14 +144,6 @@ fn failure(reply: &Reply, failed: AppendFailed) -> Reply {
             error_code: code.code(),
             ..LeaveGroupResponse::default()
         }),
-        _ => {
-            let message = match failed {
-                AppendFailed::TooLarge => {
-                    "The member's subscription or assignment does not fit into one batch of __consumer_offsets."
-                }
-                _ => "The coordinator cannot write to __consumer_offsets.",
-            };
-            Reply::ConsumerHeartbeat(Refusal::new(code, message).into())
-        }
+        _ => Reply::ConsumerHeartbeat(Refusal::of_append(failed).into()),
     }
 }

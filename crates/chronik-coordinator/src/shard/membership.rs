@@ -3,7 +3,7 @@
 use chronik_protocol::generated::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
-use chronik_types::{ErrorCode, debug_check};
+use chronik_types::{ErrorCode, GroupProtocol, debug_check};
 
 use super::GroupShard;
 use crate::classic::member::join_weight;
@@ -38,6 +38,8 @@ impl GroupShard {
                     .into();
             }
             Some(GroupKind::Consumer(group)) => group.tombstones(),
+            Some(GroupKind::Streams(group)) => group.tombstones(),
+            Some(GroupKind::Share(_)) => unreachable!("a share group was refused"),
             None => Vec::new(),
         };
         for tombstone in tombstones {
@@ -61,8 +63,12 @@ impl GroupShard {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         let group = self.groups.get(&join.group);
-        if group.is_some_and(|g| matches!(g.kind, GroupKind::Classic(_)) || g.members() > 0) {
-            return Ok(());
+        match group.map(|group| (group.protocol(), group.members())) {
+            Some((None, _) | (Some(GroupProtocol::Consumer), 1..)) => return Ok(()),
+            Some((Some(GroupProtocol::Share), _) | (Some(GroupProtocol::Streams), 1..)) => {
+                return Err(ErrorCode::InconsistentGroupProtocol);
+            }
+            Some(_) | None => {}
         }
         // Only a request that can succeed creates a classic group.
         if join.member.is_some() {
@@ -125,11 +131,18 @@ impl GroupShard {
                     let reply = Reply::SyncGroup(group.classic_sync(&mut self.shared, now, sync));
                     self.shared.answer(ticket, reply, After::AfterAppended);
                 }
+                GroupKind::Share(_) | GroupKind::Streams(_) => {
+                    return self.refuse_sync(ticket, ErrorCode::UnknownMemberId);
+                }
             }
             return Step::Nothing;
         } else {
             ErrorCode::UnknownMemberId
         };
+        self.refuse_sync(ticket, error)
+    }
+
+    fn refuse_sync(&mut self, ticket: Ticket, error: ErrorCode) -> Step {
         let reply = Reply::SyncGroup(SyncGroupResponse {
             error_code: error.code(),
             ..SyncGroupResponse::default()
@@ -149,7 +162,9 @@ impl GroupShard {
             .map(|group| &mut group.kind)
         {
             _ if heartbeat.group.is_empty() => error(ErrorCode::InvalidGroupId),
-            None => error(ErrorCode::UnknownMemberId),
+            None | Some(GroupKind::Share(_) | GroupKind::Streams(_)) => {
+                error(ErrorCode::UnknownMemberId)
+            }
             Some(GroupKind::Classic(group)) => group.heartbeat(&mut self.shared, now, heartbeat),
             Some(GroupKind::Consumer(group)) => {
                 error(group.classic_heartbeat(&mut self.shared, now, heartbeat))
@@ -170,7 +185,7 @@ impl GroupShard {
                 error_code: ErrorCode::InvalidGroupId.code(),
                 ..LeaveGroupResponse::default()
             },
-            None => {
+            None | Some(GroupKind::Share(_) | GroupKind::Streams(_)) => {
                 let members = leave.members.iter();
                 LeaveGroupResponse {
                     members: members

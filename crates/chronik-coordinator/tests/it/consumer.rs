@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::{
-    Client, ClusterMetadata, ConsumerHeartbeat, ConsumerTiming, CoordinatorShard, Reply, Request,
+    Client, ClusterMetadata, ConsumerHeartbeat, CoordinatorShard, GroupTiming, Reply, Request,
     Settings,
 };
 use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup;
@@ -53,10 +53,14 @@ impl ClusterMetadata for Cluster {
         (self.partitions[index] > 0).then_some(TOPICS[index])
     }
 
-    fn consumer_timing(&self, _group: &str) -> ConsumerTiming {
-        ConsumerTiming {
+    fn streams_config(&self, _group: &str) -> chronik_coordinator::StreamsConfig {
+        chronik_coordinator::StreamsConfig::default()
+    }
+
+    fn timing(&self, _protocol: chronik_types::GroupProtocol, _group: &str) -> GroupTiming {
+        GroupTiming {
             assignment_interval: self.assignment_interval,
-            ..ConsumerTiming::default()
+            ..GroupTiming::default()
         }
     }
 }

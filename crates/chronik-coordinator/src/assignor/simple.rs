@@ -1,0 +1,65 @@
+//! The assignor of share groups. Members with the same subscription divide all of its partitions among
+//! themselves, and share partitions if there are more members than partitions.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{Input, Partition, Partitions};
+
+/// Returns the partitions of each member of `input`, in the same order.
+pub(crate) fn assign(input: &Input<'_>) -> Vec<Partitions> {
+    let mut assigned = vec![Partitions::new(); input.members.len()];
+    let mut subscribers = vec![Vec::new(); input.subscriptions.len()];
+    for (index, member) in input.members.iter().enumerate() {
+        subscribers[member.subscription].push(index);
+    }
+    for (topics, members) in input.subscriptions.iter().zip(&subscribers) {
+        let topics = topics.iter().map(|index| input.topics[*index]);
+        let partitions = topics.flat_map(|it| (0..it.partitions).map(move |n| it.partition(n)));
+        divide(
+            input,
+            &partitions.collect::<Vec<_>>(),
+            members,
+            &mut assigned,
+        );
+    }
+    assigned
+}
+
+fn divide(input: &Input<'_>, all: &[Partition], members: &[usize], assigned: &mut [Partitions]) {
+    if all.is_empty() {
+        return;
+    }
+    let sharing = members.len().div_ceil(all.len());
+    let mut free = BTreeMap::new();
+    free.extend(all.iter().map(|partition| (*partition, sharing)));
+    let slots = all.len() * sharing;
+    // The larger quotas go to the members that have most, so that few partitions move.
+    let mut members = members.to_vec();
+    members.sort_by_key(|index| std::cmp::Reverse(input.members[*index].previous.len()));
+    let mut below_quota = VecDeque::new();
+    for (rank, index) in members.iter().copied().enumerate() {
+        let quota = slots / members.len() + usize::from(rank < slots % members.len());
+        for partition in input.members[index].previous {
+            let free = free.get_mut(partition).filter(|free| **free > 0);
+            if let Some(free) = free.filter(|_| assigned[index].len() < quota) {
+                *free -= 1;
+                assigned[index].insert(*partition);
+            }
+        }
+        if assigned[index].len() < quota {
+            below_quota.push_back((index, quota));
+        }
+    }
+    for (partition, mut free) in free {
+        // A slot stays free only if every member below its quota has the partition already.
+        for _ in 0..below_quota.len() {
+            let Some((index, quota)) = below_quota.pop_front_if(|_| free > 0) else {
+                break;
+            };
+            free -= usize::from(assigned[index].insert(partition));
+            if assigned[index].len() < quota {
+                below_quota.push_back((index, quota));
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Applies the records of a group, which also decide its protocol.
+//!
+//! A conversion writes the tombstones of all keys of the old kind before the first value of the new
+//! kind. So in a compacted log too, a value decides the kind, and a tombstone of another kind is ignored.
+
+use std::mem::take;
+
+use chronik_protocol::generated::GroupMetadataValue;
+use chronik_types::GroupProtocol;
+
+use super::{Group, GroupKind};
+use crate::assignor::Partition;
+use crate::classic::ClassicGroup;
+use crate::consumer::{self, ConsumerGroup};
+use crate::share::{ShareGroup, Stored};
+use crate::shared::Shared;
+use crate::streams::{self, StreamsGroup};
+
+impl Group {
+    pub(crate) fn apply_classic(&mut self, sh: &mut Shared, value: &GroupMetadataValue) {
+        self.convert(sh, None);
+        if let Some(group) = self.classic() {
+            group.apply(sh, value);
+        }
+    }
+
+    /// Applies a record of the members of a consumer or share group.
+    pub(crate) fn apply_members(
+        &mut self,
+        sh: &mut Shared,
+        protocol: GroupProtocol,
+        change: consumer::Change,
+    ) {
+        if !change.is_tombstone() {
+            self.convert(sh, Some(protocol));
+        }
+        if let Some(group) = self.members_of(protocol) {
+            group.replay(sh, change);
+            self.convert_if_deleted(sh);
+        }
+    }
+
+    pub(crate) fn apply_share_state(
+        &mut self,
+        sh: &mut Shared,
+        partition: Partition,
+        value: Option<Stored>,
+    ) {
+        if value.is_some() {
+            self.convert(sh, Some(GroupProtocol::Share));
+        }
+        if let GroupKind::Share(group) = &mut self.kind {
+            group.replay(sh, partition, value);
+            self.convert_if_deleted(sh);
+        }
+    }
+
+    pub(crate) fn apply_streams(&mut self, sh: &mut Shared, change: streams::Change) {
+        if !change.is_tombstone() {
+            self.convert(sh, Some(GroupProtocol::Streams));
+        }
+        if let Some(group) = self.streams() {
+            group.replay(sh, change);
+            self.convert_if_deleted(sh);
+        }
+    }
+
+    fn convert_if_deleted(&mut self, sh: &mut Shared) {
+        if !self.is_stored() {
+            self.convert(sh, None);
+        }
+    }
+
+    /// Makes it an empty group of another protocol, with the same offsets and events.
+    fn convert(&mut self, sh: &mut Shared, protocol: Option<GroupProtocol>) {
+        if self.protocol() == protocol {
+            return;
+        }
+        let events = match &mut self.kind {
+            GroupKind::Classic(group) => {
+                group.drop_everyone(sh);
+                take(&mut group.events)
+            }
+            GroupKind::Consumer(group) => {
+                group.clear(sh);
+                take(&mut group.events)
+            }
+            GroupKind::Share(group) => {
+                group.clear(sh);
+                take(&mut group.members.events)
+            }
+            GroupKind::Streams(group) => {
+                group.clear(sh);
+                take(&mut group.events)
+            }
+        };
+        let id = &self.id;
+        self.kind = match protocol {
+            None => {
+                let mut group = ClassicGroup::new(id);
+                group.events = events;
+                GroupKind::Classic(group)
+            }
+            Some(it @ GroupProtocol::Consumer) => {
+                GroupKind::Consumer(ConsumerGroup::new(id, it, events))
+            }
+            Some(GroupProtocol::Share) => GroupKind::Share(ShareGroup::new(id, events)),
+            Some(GroupProtocol::Streams) => GroupKind::Streams(StreamsGroup::new(id, events)),
+        };
+    }
+}

@@ -1,0 +1,50 @@
+//! The error of a request to a consumer, share or Streams group.
+
+use chronik_protocol::Str;
+use chronik_types::ErrorCode;
+
+use crate::classic::member::truncated;
+use crate::decision::AppendFailed;
+
+/// An error code with its cause.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// Its code.
+    pub code: ErrorCode,
+    /// Its cause; empty if the code says it all.
+    pub message: String,
+}
+
+impl Refusal {
+    /// An error with a message.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { code, message }
+    }
+
+    pub(crate) fn too_many_groups() -> Self {
+        let message = "The coordinator has too many groups. Delete unused groups.";
+        Self::new(ErrorCode::GroupMaxSizeReached, message)
+    }
+
+    pub(crate) fn of_append(failed: AppendFailed) -> Self {
+        let message = match failed {
+            AppendFailed::TooLarge => {
+                "The change does not fit into one batch of __consumer_offsets."
+            }
+            _ => "The coordinator cannot write to __consumer_offsets.",
+        };
+        Self::new(failed.coordinator_error(), message)
+    }
+
+    /// The message for a response. It may quote ids, and must fit into a string of the protocol.
+    pub fn text(&self) -> Option<Str> {
+        (!self.message.is_empty()).then(|| truncated(&self.message, 4096).into())
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self::new(code, "")
+    }
+}

@@ -1,0 +1,129 @@
+//! The state of share groups: the operations of partition leaders, and the offset requests of admins.
+
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, Offset, PartitionId, TopicId};
+
+use super::GroupShard;
+use crate::Now;
+use crate::assignor::Partition;
+use crate::decision::{AppendFailed, Step};
+use crate::events::Events;
+use crate::group::{GroupKind, group_weight};
+use crate::refusal::Refusal;
+use crate::reply::{After, Reply, Ticket};
+use crate::request::ShareRequest;
+use crate::share::{ShareGroup, ShareOffset};
+use crate::shared::Shared;
+
+impl GroupShard {
+    pub(super) fn share(
+        &mut self,
+        now: Now,
+        id: Str,
+        request: ShareRequest,
+        ticket: Ticket,
+    ) -> Step {
+        let has_room = self.groups.len() < self.shared.settings.groups_max;
+        let sh = &mut self.shared;
+        let group = match self.groups.get(&id).map(|group| &group.kind) {
+            Some(GroupKind::Share(group)) => Ok(Some(group)),
+            Some(_) => Err(not_found(format!("Group {id} is not a share group."))),
+            None => Ok(None),
+        };
+        let existing = |group: Option<_>| {
+            group.ok_or_else(|| not_found(format!("Share group {id} not found.")))
+        };
+        let reply = match request {
+            ShareRequest::Operate(operations) => {
+                Reply::ShareResults(group.and_then(existing).map(|group: &ShareGroup| {
+                    let results = operations.into_iter().map(|(topic, index, operation)| {
+                        group.operate(sh, now, partition(topic, index), operation)
+                    });
+                    results.collect()
+                }))
+            }
+            ShareRequest::Describe => {
+                let offsets = group
+                    .ok()
+                    .flatten()
+                    .into_iter()
+                    .flat_map(ShareGroup::offsets);
+                Reply::ShareOffsets(Ok(offsets.collect()))
+            }
+            ShareRequest::Reset(offsets) => Reply::ShareOffsets(group.and_then(|group| {
+                let bytes = group_weight(&id) + 256 * offsets.len();
+                let fits = match group {
+                    Some(_) => sh.charge.fits_known(bytes),
+                    None => has_room && sh.charge.fits(bytes),
+                };
+                if !fits {
+                    let message = "The coordinator's memory for groups is used up.";
+                    return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+                }
+                reset(
+                    group.unwrap_or(&ShareGroup::new(&id, Events::default())),
+                    sh,
+                    now,
+                    &offsets,
+                )
+            })),
+            ShareRequest::Delete(mut topics) => {
+                topics.sort_unstable();
+                let group = group.and_then(existing).and_then(empty);
+                Reply::ShareOffsets(group.map(|group| group.delete(sh, &topics)))
+            }
+        };
+        Step::Share(id, ticket, Box::new(reply))
+    }
+
+    pub(super) fn finish_share(
+        &mut self,
+        now: Now,
+        (group, ticket, reply): (Str, Ticket, Reply),
+        appended: Result<(), AppendFailed>,
+    ) {
+        let reply = match (appended, reply) {
+            (Ok(()), reply) => reply,
+            (Err(failed), Reply::ShareResults(_)) => {
+                Reply::ShareResults(Err(Refusal::of_append(failed)))
+            }
+            (Err(failed), _) => Reply::ShareOffsets(Err(Refusal::of_append(failed))),
+        };
+        if let Some(group) = self.groups.get(&group) {
+            self.shared.schedule_retention_check(&group.id, now);
+        }
+        self.shared.answer(ticket, reply, After::AfterAppended);
+    }
+}
+
+fn reset(
+    group: &ShareGroup,
+    sh: &mut Shared,
+    now: Now,
+    offsets: &[(TopicId, PartitionId, Offset)],
+) -> Result<Vec<ShareOffset>, Refusal> {
+    let group = empty(group)?;
+    for (topic, index, start) in offsets {
+        group.reset(sh, now, partition(*topic, *index), *start);
+    }
+    Ok(Vec::new())
+}
+
+fn empty(group: &ShareGroup) -> Result<&ShareGroup, Refusal> {
+    match group.members.members() {
+        0 => Ok(group),
+        _ => Err(Refusal::new(
+            ErrorCode::NonEmptyGroup,
+            "The group is not empty.",
+        )),
+    }
+}
+
+const fn partition(topic: TopicId, index: PartitionId) -> Partition {
+    let index = index.get();
+    Partition { topic, index }
+}
+
+fn not_found(message: String) -> Refusal {
+    Refusal::new(ErrorCode::GroupIdNotFound, message)
+}

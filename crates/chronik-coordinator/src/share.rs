@@ -1,0 +1,254 @@
+//! Share groups (KIP-932): queues, whose members acquire and acknowledge single records.
+//!
+//! The leader of a partition runs its [`Delivery`], and stores snapshots of it with the group's
+//! coordinator ([`ShareGroup`]). Each load of a snapshot gives the state a new [`ShareOwner`], and the
+//! coordinator refuses the writes of all earlier ones.
+//!
+//! Keeps I15: a leader responds to an acknowledgement or with acquired records only after a snapshot that
+//! it took afterwards is committed. So a replaced leader delivers nothing, and its successor knows every
+//! record that a client was told is accepted.
+
+mod delivery;
+mod record;
+mod snapshot;
+
+use std::collections::BTreeMap;
+
+use chronik_protocol::{EncodeError, Str};
+use chronik_types::{
+    ErrorCode, GroupProtocol, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+};
+use chronik_variants::BrokenVariant;
+
+pub use self::delivery::{
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
+    DeliverySettings,
+};
+pub(crate) use self::record::read as read_record;
+pub use self::snapshot::{ShareOwner, ShareSnapshot, StoredRange, StoredState};
+use crate::Now;
+use crate::assignor::Partition;
+use crate::consumer::ConsumerGroup;
+use crate::encoding::Record;
+use crate::events::Events;
+use crate::shared::Shared;
+
+/// What the leader of a partition requests for a group's state of it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ShareOperation {
+    /// Become the owner, and read the state.
+    Load {
+        /// The leader epoch since which the sender leads.
+        leader_epoch: LeaderEpoch,
+        /// The start offset if there is no state yet.
+        start: Offset,
+    },
+    /// Store a snapshot.
+    Write(ShareSnapshot),
+}
+
+/// The result of a [`ShareOperation`]; a load returns the state.
+pub type ShareResult = Result<Option<ShareSnapshot>, ErrorCode>;
+
+/// The progress of a share group in one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShareOffset {
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// All records before it are finished.
+    pub start: Offset,
+    /// How many later records are finished too.
+    pub finished: i64,
+    /// The leader epoch of the last owner; 0 after a reset.
+    pub leader_epoch: i32,
+}
+
+/// A snapshot with the time at which it was stored.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Stored {
+    snapshot: ShareSnapshot,
+    written_at: Timestamp,
+}
+
+impl Stored {
+    fn weight(&self) -> usize {
+        192 + self.snapshot.ranges.len() * size_of::<StoredRange>()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct ShareGroup {
+    id: Str,
+    pub(crate) members: ConsumerGroup,
+    states: BTreeMap<Partition, Stored>,
+    state_bytes: usize,
+}
+
+impl ShareGroup {
+    pub(crate) fn new(id: &Str, events: Events) -> Self {
+        Self {
+            id: id.clone(),
+            members: ConsumerGroup::new(id, GroupProtocol::Share, events),
+            states: BTreeMap::new(),
+            state_bytes: 0,
+        }
+    }
+
+    pub(crate) fn replay(&mut self, sh: &mut Shared, partition: Partition, value: Option<Stored>) {
+        let after = value.as_ref().map_or(0, Stored::weight);
+        let old = match value {
+            Some(value) => self.states.insert(partition, value),
+            None => self.states.remove(&partition),
+        };
+        let before = old.as_ref().map_or(0, Stored::weight);
+        self.state_bytes = self.state_bytes - before + after;
+        sh.charge.change(before, after);
+    }
+
+    /// Drops all members and states, with their memory and timers.
+    pub(crate) fn clear(&mut self, sh: &mut Shared) {
+        self.members.clear(sh);
+        self.states.clear();
+        sh.charge.change(std::mem::take(&mut self.state_bytes), 0);
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.members.is_stored() || self.has_state()
+    }
+
+    pub(crate) fn has_state(&self) -> bool {
+        !self.states.is_empty()
+    }
+
+    pub(crate) const fn state_bytes(&self) -> usize {
+        self.state_bytes
+    }
+
+    pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
+        let states = self.states.keys();
+        let states = states.map(|partition| record::write(&self.id, *partition, None));
+        states.chain(self.members.tombstones()).collect()
+    }
+
+    /// Decides an operation of a partition's leader, and gathers its record.
+    pub(crate) fn operate(
+        &self,
+        sh: &mut Shared,
+        now: Now,
+        partition: Partition,
+        operation: ShareOperation,
+    ) -> ShareResult {
+        let stored = self.states.get(&partition).map(|it| &it.snapshot);
+        let is_fencing = !BrokenVariant::ShareLeaderNotFenced.is_active();
+        match (operation, stored) {
+            (ShareOperation::Load { leader_epoch, .. }, Some(stored)) => {
+                if leader_epoch.get() < stored.owner.leader_epoch {
+                    return Err(ErrorCode::FencedLeaderEpoch);
+                }
+                let mut loaded = ShareSnapshot {
+                    owner: stored.owner.successor(leader_epoch.get()),
+                    sequence: 0,
+                    ..stored.clone()
+                };
+                if BrokenVariant::ShareRangesLost.is_active() {
+                    loaded.ranges.clear();
+                }
+                self.store(sh, now, partition, loaded.clone());
+                Ok(Some(loaded))
+            }
+            (
+                ShareOperation::Load {
+                    leader_epoch,
+                    start,
+                },
+                None,
+            ) => {
+                let name = sh.cluster.topic_name(partition.topic);
+                if !name.is_some_and(|name| self.members.is_subscribed_to(name)) {
+                    return Err(ErrorCode::UnknownTopicOrPartition);
+                }
+                let owner = ShareOwner::first(now.wall).successor(leader_epoch.get());
+                let loaded = ShareSnapshot::at(owner, start);
+                if !sh.charge.fits_known(256) {
+                    return Err(ErrorCode::GroupMaxSizeReached);
+                }
+                self.store(sh, now, partition, loaded.clone());
+                Ok(Some(loaded))
+            }
+            (ShareOperation::Write(snapshot), Some(stored)) if snapshot.owner == stored.owner => {
+                // Otherwise a later snapshot has overtaken it, and contains its changes.
+                if snapshot.sequence.wrapping_sub(stored.sequence) > 0 {
+                    self.store(sh, now, partition, snapshot);
+                }
+                Ok(None)
+            }
+            (ShareOperation::Write(_), _) if is_fencing => Err(ErrorCode::FencedStateEpoch),
+            (ShareOperation::Write(_), _) => Ok(None),
+        }
+    }
+
+    /// Gathers the record that makes `start` the next offset to deliver.
+    pub(crate) fn reset(&self, sh: &mut Shared, now: Now, partition: Partition, start: Offset) {
+        let stored = self.states.get(&partition).map(|it| it.snapshot.owner);
+        // The leader epoch stays, so that a replaced leader cannot become the owner.
+        let owner = stored.map_or(ShareOwner::first(now.wall), |it| {
+            it.successor(it.leader_epoch)
+        });
+        self.store(sh, now, partition, ShareSnapshot::at(owner, start));
+    }
+
+    /// Gathers the tombstones of all states of these topics, and returns what they were.
+    pub(crate) fn delete(&self, sh: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
+        let deleted = self
+            .offsets()
+            .filter(|it| topics.binary_search(&it.topic).is_ok());
+        let deleted: Vec<ShareOffset> = deleted.collect();
+        for offset in &deleted {
+            let (topic, index) = (offset.topic, offset.partition.get());
+            sh.record(record::write(&self.id, Partition { topic, index }, None));
+        }
+        deleted
+    }
+
+    fn store(&self, sh: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
+        let written_at = now.wall;
+        let value = Stored {
+            snapshot,
+            written_at,
+        };
+        sh.record(record::write(&self.id, partition, Some(&value)));
+    }
+
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = ShareOffset> {
+        self.states.iter().map(|(partition, stored)| ShareOffset {
+            topic: partition.topic,
+            partition: PartitionId::new(partition.index),
+            start: stored.snapshot.start,
+            finished: stored.snapshot.finished(),
+            leader_epoch: stored.snapshot.owner.leader_epoch,
+        })
+    }
+
+    /// The tombstones of the states of deleted topics, or of all states once the group has been empty
+    /// and unchanged for `offsets.retention.minutes`.
+    pub(crate) fn expired(&self, sh: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
+        let written = self.states.values().map(|stored| stored.written_at);
+        let last_use = written.chain(self.members.empty_since()).max();
+        let is_old = |at: Timestamp| {
+            let age = now.wall.as_millis().saturating_sub(at.as_millis());
+            u128::try_from(age).is_ok_and(|age| age >= sh.settings.offsets_retention.as_millis())
+        };
+        let is_expired = self.members.members() == 0 && last_use.is_some_and(is_old);
+        let has_metadata = sh.cluster.version() > 0;
+        let is_deleted = |topic| has_metadata && sh.cluster.topic_name(topic).is_none();
+        let expired = self
+            .states
+            .keys()
+            .filter(|it| is_expired || is_deleted(it.topic));
+        expired
+            .map(|it| record::write(&self.id, *it, None))
+            .collect()
+    }
+}

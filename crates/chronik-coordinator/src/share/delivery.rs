@@ -1,0 +1,346 @@
+//! Which records of a partition a share group has acquired, finished or still to get.
+//!
+//! ```text
+//!              acquire                 accept
+//! Available ────────────► Acquired ───────────► Acknowledged
+//!     ▲                     │  │
+//!     └─────────────────────┘  └──► Archiving ─────────────────────────────► Archived
+//!     release, lock timeout,    reject, or the last attempt      the dead letter is written,
+//!     end of the session        has failed                       or the group has no such topic
+//! ```
+//!
+//! The window goes from the first unfinished offset to the last one that was read, in runs of offsets
+//! with the same state. It grows only while it is shorter than the limit of record locks.
+
+mod acknowledge;
+mod acquire;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use chronik_protocol::Str;
+use chronik_types::{Instant, Offset};
+use chronik_variants::BrokenVariant;
+
+pub use self::acknowledge::Acknowledgement;
+pub use self::acquire::{AcquireLimit, Acquired, BatchSpan};
+use super::snapshot::{ShareSnapshot, StoredRange, StoredState};
+
+/// The group's configuration that delivery depends on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeliverySettings {
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration: Duration,
+    /// `share.delivery.count.limit`.
+    pub count_limit: i16,
+    /// `share.partition.max.record.locks`.
+    pub locks_max: i64,
+    /// `share.renew.acknowledge.enable`.
+    pub may_renew: bool,
+    /// Whether the group has a dead-letter topic.
+    pub has_dead_letters: bool,
+}
+
+/// Why a record goes to the dead-letter topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DeadLetterCause {
+    /// A member rejected it.
+    Rejected,
+    /// Its last delivery attempt failed.
+    Exhausted,
+}
+
+/// A record that waits to be written to the dead-letter topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeadLetter {
+    /// Its offset.
+    pub offset: i64,
+    /// How often it was delivered.
+    pub count: i16,
+    /// Why it is given up.
+    pub cause: DeadLetterCause,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum State {
+    Available,
+    Acquired { member: Str, until: Instant },
+    Acknowledged,
+    Archiving(DeadLetterCause),
+    Archived,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Run {
+    /// Exclusive.
+    end: i64,
+    /// The deliveries, with the one that is under way.
+    count: i16,
+    state: State,
+}
+
+impl Run {
+    const fn is_finished(&self) -> bool {
+        matches!(self.state, State::Acknowledged | State::Archived)
+    }
+
+    fn is_acquired_by(&self, id: &Str) -> bool {
+        matches!(&self.state, State::Acquired { member, .. } if member == id)
+    }
+
+    /// Ends a delivery that has failed.
+    fn release(&mut self, settings: &DeliverySettings) {
+        match self.count >= settings.count_limit {
+            true => self.give_up(DeadLetterCause::Exhausted, settings),
+            false => self.state = State::Available,
+        }
+    }
+
+    fn give_up(&mut self, cause: DeadLetterCause, settings: &DeliverySettings) {
+        self.state = match settings.has_dead_letters {
+            true => State::Archiving(cause),
+            false => State::Archived,
+        };
+    }
+}
+
+/// The delivery state of one partition for one share group, on the partition's leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Delivery {
+    start: i64,
+    /// By first offset, without holes from `start` on. The first is not finished.
+    runs: BTreeMap<i64, Run>,
+    changes: u64,
+}
+
+impl Delivery {
+    /// The state that a snapshot describes; all acquired records are available again.
+    pub fn restore(snapshot: &ShareSnapshot, settings: &DeliverySettings) -> Self {
+        let mut delivery = Self {
+            start: snapshot.start.get(),
+            runs: BTreeMap::new(),
+            changes: 0,
+        };
+        for range in &snapshot.ranges {
+            let state = match range.state {
+                StoredState::Available => State::Available,
+                StoredState::Acknowledged => State::Acknowledged,
+                StoredState::Archived => State::Archived,
+                // The cause is not stored.
+                StoredState::Archiving if range.count >= settings.count_limit => {
+                    State::Archiving(DeadLetterCause::Exhausted)
+                }
+                StoredState::Archiving => State::Archiving(DeadLetterCause::Rejected),
+            };
+            delivery.extend(range.first, 0, State::Available);
+            delivery.extend(range.last.saturating_add(1), range.count, state);
+        }
+        delivery.normalize();
+        delivery
+    }
+
+    /// The first offset that is not finished.
+    pub const fn start(&self) -> Offset {
+        Offset::new(self.start)
+    }
+
+    /// The ranges of a snapshot. A delivery that is under way does not count, so that changes of the
+    /// leader use up no attempts.
+    pub fn ranges(&self) -> Vec<StoredRange> {
+        let mut ranges: Vec<StoredRange> = Vec::new();
+        for (&first, run) in &self.runs {
+            let (state, count) = match run.state {
+                State::Available => (StoredState::Available, run.count),
+                State::Acquired { .. } if BrokenVariant::AcquiredStoredAsAccepted.is_active() => {
+                    (StoredState::Acknowledged, run.count)
+                }
+                State::Acquired { .. } => (StoredState::Available, run.count - 1),
+                State::Acknowledged => (StoredState::Acknowledged, run.count),
+                State::Archiving(_) => (StoredState::Archiving, run.count),
+                State::Archived => (StoredState::Archived, run.count),
+            };
+            let last = run.end - 1;
+            match ranges.last_mut() {
+                _ if (state, count) == (StoredState::Available, 0) => {}
+                Some(it) if (it.last + 1, it.state, it.count) == (first, state, count) => {
+                    it.last = last;
+                }
+                _ => ranges.push(StoredRange {
+                    first,
+                    last,
+                    state,
+                    count,
+                }),
+            }
+        }
+        ranges
+    }
+
+    /// Rises whenever a snapshot may differ from the one before.
+    pub const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// An estimate of the memory that it holds, in bytes.
+    pub fn weight(&self) -> usize {
+        self.runs.len() * 2 * size_of::<(i64, Run)>()
+    }
+
+    /// How many records members hold.
+    pub fn acquired_records(&self) -> i64 {
+        let runs = self.runs.iter();
+        let acquired = runs.filter(|(_, run)| matches!(run.state, State::Acquired { .. }));
+        acquired.map(|(first, run)| run.end - first).sum()
+    }
+
+    /// When the first lock times out.
+    pub fn next_timeout(&self) -> Option<Instant> {
+        let timeouts = self.runs.values().filter_map(|run| match run.state {
+            State::Acquired { until, .. } => Some(until),
+            _ => None,
+        });
+        timeouts.min()
+    }
+
+    /// Releases the records whose locks have timed out, and returns how many.
+    pub fn expire(&mut self, now: Instant, settings: &DeliverySettings) -> i64 {
+        if BrokenVariant::ShareLocksNeverExpire.is_active() {
+            return 0;
+        }
+        let is_due = |run: &Run| matches!(run.state, State::Acquired { until, .. } if until <= now);
+        self.release_where(is_due, settings)
+    }
+
+    /// Releases the records of a member whose session has ended, and returns how many.
+    pub fn release_member(&mut self, member: &Str, settings: &DeliverySettings) -> i64 {
+        self.release_where(|run| run.is_acquired_by(member), settings)
+    }
+
+    fn release_where(&mut self, is_due: impl Fn(&Run) -> bool, settings: &DeliverySettings) -> i64 {
+        let mut released = 0;
+        for (first, run) in self.runs.iter_mut().filter(|(_, run)| is_due(run)) {
+            run.release(settings);
+            released += run.end - first;
+        }
+        if released > 0 {
+            self.changes += 1;
+            self.normalize();
+        }
+        released
+    }
+
+    /// Archives the available offsets below the log's start.
+    pub fn skip_to(&mut self, log_start: Offset) {
+        if log_start.get() > self.start {
+            self.skip(self.start..log_start.get());
+            self.normalize();
+        }
+    }
+
+    /// The records that wait for the dead-letter topic, in ascending order.
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
+        let runs = self.runs.iter().filter_map(|(first, run)| match run.state {
+            State::Archiving(cause) => Some((*first..run.end, run.count, cause)),
+            _ => None,
+        });
+        runs.flat_map(|(offsets, count, cause)| {
+            offsets.map(move |offset| DeadLetter {
+                offset,
+                count,
+                cause,
+            })
+        })
+    }
+
+    /// Archives records whose dead letters are written or cannot be.
+    pub fn archive(&mut self, letters: &[DeadLetter]) {
+        for letter in letters {
+            for run in self.runs_in(letter.offset..letter.offset + 1) {
+                if matches!(run.state, State::Archiving(_)) {
+                    run.state = State::Archived;
+                }
+            }
+        }
+        self.changes += 1;
+        self.normalize();
+    }
+
+    /// The offset after the window.
+    fn end(&self) -> i64 {
+        self.runs
+            .last_key_value()
+            .map_or(self.start, |(_, run)| run.end)
+    }
+
+    /// Lengthens the window to `end`, if it is shorter.
+    fn extend(&mut self, end: i64, count: i16, state: State) {
+        let first = self.end();
+        if end > first {
+            self.runs.insert(first, Run { end, count, state });
+        }
+    }
+
+    /// Archives available offsets that have nothing to deliver. They begin within or at the window's end.
+    fn skip(&mut self, offsets: Range<i64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        self.extend(offsets.end, 0, State::Available);
+        let mut has_changed = false;
+        for run in self.runs_in(offsets) {
+            if run.state == State::Available {
+                (run.state, has_changed) = (State::Archived, true);
+            }
+        }
+        self.changes += u64::from(has_changed);
+    }
+
+    /// The runs of exactly these offsets, as far as they are in the window.
+    fn runs_in(&mut self, offsets: Range<i64>) -> impl Iterator<Item = &mut Run> {
+        self.split(offsets.start);
+        self.split(offsets.end);
+        self.runs.range_mut(offsets).map(|(_, run)| run)
+    }
+
+    /// Makes `at` the first offset of a run, if it is in the window.
+    fn split(&mut self, at: i64) {
+        let before = self.runs.range_mut(..at).next_back();
+        if let Some((_, run)) = before.filter(|(_, run)| run.end > at) {
+            let rest = run.clone();
+            run.end = at;
+            self.runs.insert(at, rest);
+        }
+    }
+
+    /// Moves the start past the finished runs.
+    fn advance_start(&mut self) {
+        while let Some(first) = self.runs.first_entry().filter(|it| it.get().is_finished()) {
+            self.start = first.remove().end;
+        }
+    }
+
+    /// Advances the start, and joins equal neighbours.
+    fn normalize(&mut self) {
+        self.advance_start();
+        let (mut joined, mut previous) = (Vec::new(), None::<&mut Run>);
+        let mut end = self.start;
+        for (&first, run) in &mut self.runs {
+            assert!(
+                first == end && run.end > first,
+                "the window has a hole at {end}"
+            );
+            end = run.end;
+            match &mut previous {
+                Some(previous) if previous.count == run.count && previous.state == run.state => {
+                    previous.end = run.end;
+                    joined.push(first);
+                }
+                _ => previous = Some(run),
+            }
+        }
+        for first in joined {
+            self.runs.remove(&first);
+        }
+    }
+}

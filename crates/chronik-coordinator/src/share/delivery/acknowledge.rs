@@ -1,0 +1,123 @@
+//! Acknowledgements: those of one request for one partition apply together or not at all.
+
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, Instant};
+
+use super::{DeadLetterCause, Delivery, DeliverySettings, State};
+use crate::refusal::Refusal;
+
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+
+/// The outcome of consecutive offsets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acknowledgement {
+    /// The first offset.
+    pub first: i64,
+    /// The last offset.
+    pub last: i64,
+    /// Kafka's acknowledge types: one for all offsets, or one for each.
+    pub types: Vec<i8>,
+}
+
+impl Acknowledgement {
+    /// Checks what needs no state. `may_renew` is whether the request is marked as a renewal.
+    pub fn validate(all: &[Self], may_renew: bool) -> Result<(), Refusal> {
+        let newest = if may_renew { RENEW } else { REJECT };
+        let mut previous = -1;
+        for Self { first, last, types } in all {
+            let problem = if *first <= previous || last < first || *last == i64::MAX {
+                "The acknowledgement batches are not in ascending order."
+            } else if types.len() != 1 && i64::try_from(types.len()) != Ok(last - first + 1) {
+                "An acknowledgement batch needs one type, or one for each offset."
+            } else if !types.iter().all(|it| (GAP..=newest).contains(it)) {
+                "An acknowledgement batch has an invalid acknowledge type."
+            } else {
+                previous = *last;
+                continue;
+            };
+            return Err(Refusal::new(ErrorCode::InvalidRequest, problem));
+        }
+        Ok(())
+    }
+}
+
+impl Delivery {
+    /// Applies validated acknowledgements. Those of offsets before the start are ignored.
+    pub fn acknowledge(
+        &mut self,
+        member: &Str,
+        all: &[Acknowledgement],
+        now: Instant,
+        settings: &DeliverySettings,
+    ) -> Result<(), Refusal> {
+        let current = all.iter().filter(|it| it.last >= self.start);
+        for acknowledgement in current {
+            self.check(member, acknowledgement, settings)?;
+        }
+        for Acknowledgement { first, last, types } in all {
+            let mut at = *first;
+            for same in types.chunk_by(|a, b| a == b) {
+                let length = i64::try_from(same.len()).expect("the types were validated");
+                let end = if types.len() == 1 {
+                    last + 1
+                } else {
+                    at + length
+                };
+                for run in self.runs_in(at..end) {
+                    match same[0] {
+                        GAP => run.state = State::Archived,
+                        ACCEPT => run.state = State::Acknowledged,
+                        RELEASE => run.release(settings),
+                        REJECT => run.give_up(DeadLetterCause::Rejected, settings),
+                        _ => {
+                            let (member, until) = (member.clone(), now + settings.lock_duration);
+                            run.state = State::Acquired { member, until };
+                        }
+                    }
+                }
+                self.changes += u64::from(same[0] != RENEW);
+                at = end;
+            }
+        }
+        self.normalize();
+        Ok(())
+    }
+
+    fn check(
+        &self,
+        member: &Str,
+        Acknowledgement { first, last, types }: &Acknowledgement,
+        settings: &DeliverySettings,
+    ) -> Result<(), Refusal> {
+        let invalid_state = |message| Err(Refusal::new(ErrorCode::InvalidRecordState, message));
+        if self.runs.is_empty() {
+            return invalid_state("The records are not acquired.");
+        }
+        if *last >= self.end() {
+            let message = "The last offset in the request is past the acquired records.";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        }
+        if !settings.may_renew && types.contains(&RENEW) {
+            return invalid_state("Renewing acquisition locks is not enabled for the group.");
+        }
+        let runs = self.runs.range(..=*last).rev().map(|(_, run)| run);
+        for run in runs.take_while(|run| run.end > *first) {
+            match &run.state {
+                _ if run.is_acquired_by(member) => {}
+                State::Acquired { .. } => {
+                    return invalid_state("Another member holds the records.");
+                }
+                _ => {
+                    return invalid_state(
+                        "The records are not acquired; their lock may have timed out.",
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}

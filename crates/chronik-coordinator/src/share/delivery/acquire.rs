@@ -1,0 +1,174 @@
+//! Acquiring the records of batches that were read from the log.
+
+use std::ops::Range;
+
+use chronik_protocol::Str;
+use chronik_types::{Instant, Offset};
+
+use super::{Delivery, DeliverySettings, State};
+
+/// How far the end of a batch may take the window beyond the limit of record locks. This bounds a snapshot.
+const OVERSHOOT_MAX: i64 = 10_000;
+
+/// The offsets of one batch of the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BatchSpan {
+    /// From its base offset to its next offset.
+    pub offsets: Range<i64>,
+    /// False for a control batch, an empty one, and one of an aborted transaction with `read_committed`.
+    pub is_delivered: bool,
+}
+
+/// How many records a member requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AcquireLimit {
+    /// The number of records.
+    pub records: i64,
+    /// Whether it applies within a batch too.
+    pub is_exact: bool,
+}
+
+/// Consecutive offsets that a member has acquired.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acquired {
+    /// The offsets.
+    pub offsets: Range<i64>,
+    /// The number of this delivery, from 1.
+    pub count: i16,
+}
+
+/// An acquisition in progress.
+struct Taking<'a> {
+    member: &'a Str,
+    until: Instant,
+    left: AcquireLimit,
+    acquired: Vec<Acquired>,
+}
+
+impl Delivery {
+    /// The offset to read from for an acquisition; `None` while the window is full of other states.
+    pub fn next_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
+        let mut runs = self.runs.iter();
+        let available = runs.find(|(_, run)| run.state == State::Available);
+        let end = (self.end() - self.start < settings.locks_max).then(|| self.end());
+        available.map(|(first, _)| *first).or(end).map(Offset::new)
+    }
+
+    /// Acquires available records of `batches`, which were read from `from`, an earlier result of
+    /// [`Self::next_offset`]. Offsets between them have been removed by compaction.
+    pub fn acquire(
+        &mut self,
+        member: &Str,
+        (from, batches): (Offset, &[BatchSpan]),
+        limit: AcquireLimit,
+        now: Instant,
+        settings: &DeliverySettings,
+    ) -> Vec<Acquired> {
+        assert!(
+            from.get() <= self.end(),
+            "records before {from} were not read"
+        );
+        let mut taking = Taking {
+            member,
+            until: now + settings.lock_duration,
+            left: limit,
+            acquired: Vec::new(),
+        };
+        let mut at = from.get();
+        for BatchSpan {
+            offsets,
+            is_delivered,
+        } in batches
+        {
+            let first = if *is_delivered {
+                offsets.start
+            } else {
+                offsets.end
+            };
+            self.skip(at..first);
+            at = at.max(first);
+            if at >= offsets.end {
+                continue;
+            }
+            self.advance_start();
+            let full = self.start.saturating_add(settings.locks_max);
+            if self.end() < full {
+                let overshoot = if limit.is_exact { 0 } else { OVERSHOOT_MAX };
+                let end = offsets.end.min(full.saturating_add(overshoot));
+                self.extend(end, 0, State::Available);
+            }
+            self.take(at..offsets.end, &mut taking, settings);
+            at = offsets.end;
+            if taking.left.records <= 0 || at > self.end() {
+                break;
+            }
+        }
+        self.normalize();
+        taking.acquired
+    }
+
+    /// Acquires what is available of one batch.
+    fn take(&mut self, offsets: Range<i64>, taking: &mut Taking<'_>, settings: &DeliverySettings) {
+        self.split(offsets.start);
+        let mut at = offsets.start;
+        while let Some((&first, run)) = self.runs.range(at..offsets.end).next() {
+            at = run.end.min(offsets.end);
+            if run.state != State::Available {
+                continue;
+            }
+            let (mut length, count) = (at - first, run.count.saturating_add(1));
+            if taking.left.is_exact {
+                length = length.min(taking.left.records);
+            }
+            let suspect = suspect_length(length, run.count, settings);
+            if suspect.is_some() && !taking.acquired.is_empty() {
+                taking.left.records = 0;
+                return;
+            }
+            let end = first + suspect.unwrap_or(length);
+            for run in self.runs_in(first..end) {
+                let (member, until) = (taking.member.clone(), taking.until);
+                (run.state, run.count) = (State::Acquired { member, until }, count);
+            }
+            match taking.acquired.last_mut() {
+                Some(last) if last.offsets.end == first && last.count == count => {
+                    last.offsets.end = end;
+                }
+                _ => taking.acquired.push(Acquired {
+                    offsets: first..end,
+                    count,
+                }),
+            }
+            taking.left.records -= end - first;
+            if suspect.is_some() || taking.left.is_exact && taking.left.records <= 0 {
+                taking.left.records = 0;
+                return;
+            }
+        }
+    }
+
+    /// Takes back an acquisition that the member is not told of.
+    pub fn cancel(&mut self, member: &Str, acquired: &[Acquired]) {
+        for Acquired { offsets, count } in acquired {
+            for run in self.runs_in(offsets.clone()) {
+                if run.is_acquired_by(member) && run.count == *count {
+                    (run.state, run.count) = (State::Available, count - 1);
+                }
+            }
+        }
+        self.normalize();
+    }
+}
+
+/// Records that have failed often may contain one that crashes its consumer. They are delivered apart
+/// from others, half as many with each attempt, and one by one on the last. Returns how many, if so.
+fn suspect_length(length: i64, failed: i16, settings: &DeliverySettings) -> Option<i64> {
+    let threshold = ((settings.count_limit + 1) / 2).max(2);
+    if failed < threshold {
+        return None;
+    }
+    Some(match failed >= settings.count_limit - 1 {
+        true => 1,
+        false => (length >> (failed - threshold + 1).min(62)).max(1),
+    })
+}

@@ -1,0 +1,108 @@
+//! The delivery state of one partition for one share group, as it is stored.
+
+use chronik_types::{Offset, Timestamp};
+
+/// Identifies one load of a state. Only its holder may write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShareOwner {
+    /// The leader epoch of the node that loaded the state.
+    pub leader_epoch: i32,
+    /// Rises with each load and each reset.
+    pub state_epoch: i32,
+    /// Tells the state from a deleted one that had the same epochs.
+    pub created_at: Timestamp,
+}
+
+impl ShareOwner {
+    pub(super) const fn first(now: Timestamp) -> Self {
+        Self {
+            leader_epoch: 0,
+            state_epoch: 0,
+            created_at: now,
+        }
+    }
+
+    pub(super) const fn successor(self, leader_epoch: i32) -> Self {
+        Self {
+            leader_epoch,
+            state_epoch: self.state_epoch.wrapping_add(1),
+            ..self
+        }
+    }
+}
+
+/// The whole state, so that a later snapshot replaces all earlier ones.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShareSnapshot {
+    /// Its writer.
+    pub owner: ShareOwner,
+    /// Orders the snapshots of one owner; it wraps around.
+    pub sequence: i32,
+    /// All records before it are finished.
+    pub start: Offset,
+    /// Ascending. A record that is in none has not been delivered.
+    pub ranges: Vec<StoredRange>,
+}
+
+impl ShareSnapshot {
+    pub(super) const fn at(owner: ShareOwner, start: Offset) -> Self {
+        Self {
+            owner,
+            sequence: 0,
+            start,
+            ranges: Vec::new(),
+        }
+    }
+
+    /// How many records from the start offset on are finished.
+    pub fn finished(&self) -> i64 {
+        let finished = self.ranges.iter().filter(|range| {
+            matches!(
+                range.state,
+                StoredState::Acknowledged | StoredState::Archived
+            )
+        });
+        let lengths =
+            finished.map(|range| range.last.saturating_sub(range.first).saturating_add(1));
+        lengths.fold(0, i64::saturating_add)
+    }
+}
+
+/// Consecutive offsets with the same state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredRange {
+    /// The first offset.
+    pub first: i64,
+    /// The last offset.
+    pub last: i64,
+    /// Their state.
+    pub state: StoredState,
+    /// The deliveries that have ended.
+    pub count: i16,
+}
+
+/// Kafka's delivery states. An acquired record is stored as available.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(i8)]
+pub enum StoredState {
+    /// To be delivered.
+    Available = 0,
+    /// Accepted by a member.
+    Acknowledged = 2,
+    /// To be written to the dead-letter topic.
+    Archiving = 3,
+    /// Rejected, delivered too often, or not a record.
+    Archived = 4,
+}
+
+impl StoredState {
+    /// Any other code counts as available, so that no record is skipped.
+    pub const fn from_code(code: i8) -> Self {
+        match code {
+            2 => Self::Acknowledged,
+            3 => Self::Archiving,
+            4 => Self::Archived,
+            _ => Self::Available,
+        }
+    }
+}

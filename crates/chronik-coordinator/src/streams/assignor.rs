@@ -1,0 +1,199 @@
+//! The sticky task assignor.
+//!
+//! The members' numbers of active tasks differ by one at most, and so do those of stateful ones. Within
+//! that, a task stays with its member, or else goes to a member or process that has its state. Standby
+//! replicas go to different processes, and to different values of the rack tags where that is possible.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_protocol::Str;
+
+use super::layout::TaskGroup;
+use super::state::{Member, Role, Task, Tasks};
+use crate::cluster::StreamsConfig;
+
+pub(super) struct Assignee<'a> {
+    pub(super) member: &'a Member,
+    /// Its previous target.
+    pub(super) previous: &'a Tasks,
+}
+
+/// Returns the tasks of each member, in the same order.
+pub(super) fn assign(
+    groups: &[TaskGroup],
+    members: &[Assignee<'_>],
+    config: &StreamsConfig,
+) -> Vec<Tasks> {
+    if members.is_empty() {
+        return Vec::new();
+    }
+    let mut plan = Plan::new(members);
+    let (stateful, stateless) = (tasks(groups, true), tasks(groups, false));
+    plan.assign_active(&stateful, stateful.len());
+    plan.assign_active(&stateless, stateful.len() + stateless.len());
+    plan.assign_standbys(&stateful, config);
+    plan.assigned
+}
+
+/// By partition first, so that the tasks of a subtopology are spread over the members.
+fn tasks(groups: &[TaskGroup], is_stateful: bool) -> Vec<Task> {
+    let groups = groups.iter().filter(|it| it.is_stateful == is_stateful);
+    let tasks = groups.flat_map(|group| {
+        (0..).take(group.tasks).map(|partition| Task {
+            subtopology: group.subtopology.clone(),
+            partition,
+        })
+    });
+    let mut tasks: Vec<Task> = tasks.collect();
+    tasks.sort_by_key(|task| task.partition);
+    tasks
+}
+
+struct Plan<'a> {
+    members: &'a [Assignee<'a>],
+    assigned: Vec<Tasks>,
+    /// The members of each process.
+    processes: BTreeMap<&'a Str, Vec<usize>>,
+    /// The members that had each task, the active one first.
+    previous: BTreeMap<&'a Task, BTreeSet<(Role, usize)>>,
+    /// The members that have each task now.
+    holders: BTreeMap<Task, Vec<usize>>,
+    /// For each member its number of tasks, its rank in its process and its index. So the first has the
+    /// fewest tasks, and equal members alternate between processes.
+    by_load: BTreeSet<(usize, usize, usize)>,
+    ranks: Vec<usize>,
+}
+
+impl<'a> Plan<'a> {
+    fn new(members: &'a [Assignee<'a>]) -> Self {
+        let mut plan = Self {
+            members,
+            assigned: vec![Tasks::new(); members.len()],
+            processes: BTreeMap::new(),
+            previous: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            by_load: BTreeSet::new(),
+            ranks: Vec::new(),
+        };
+        for (index, it) in members.iter().enumerate() {
+            let process = plan.processes.entry(&it.member.process_id).or_default();
+            plan.ranks.push(process.len());
+            plan.by_load.insert((0, process.len(), index));
+            process.push(index);
+            for (task, role) in it.previous {
+                plan.previous
+                    .entry(task)
+                    .or_default()
+                    .insert((*role, index));
+            }
+        }
+        plan
+    }
+
+    fn load(&self, member: usize) -> usize {
+        self.assigned[member].len()
+    }
+
+    fn give(&mut self, task: &Task, role: Role, member: usize) {
+        self.by_load
+            .remove(&(self.load(member), self.ranks[member], member));
+        self.assigned[member].insert(task.clone(), role);
+        self.by_load
+            .insert((self.load(member), self.ranks[member], member));
+        self.holders.entry(task.clone()).or_default().push(member);
+    }
+
+    /// The members that had a task, and then the others of their processes.
+    fn with_state(&self, task: &Task) -> impl Iterator<Item = usize> + Clone {
+        let had = self.previous.get(task).into_iter().flatten().map(|it| it.1);
+        let process = |member: usize| &self.processes[&self.members[member].member.process_id];
+        had.clone().chain(had.flat_map(process).copied())
+    }
+
+    /// Assigns `tasks` as active. With them the members have `total` tasks.
+    fn assign_active(&mut self, tasks: &[Task], total: usize) {
+        let (quota, extra) = (total / self.members.len(), total % self.members.len());
+        let above = (0..self.members.len())
+            .filter(|it| self.load(*it) > quota)
+            .count();
+        let mut extra = extra.saturating_sub(above);
+        let mut left: Vec<&Task> = tasks.iter().collect();
+        // Only `extra` members may exceed the quota, and the previous owners come first.
+        for (only_owners, limit) in [
+            (true, quota),
+            (true, quota + 1),
+            (false, quota),
+            (false, quota + 1),
+        ] {
+            left.retain(|task| {
+                let fits =
+                    |it: &usize| self.load(*it) < limit && (self.load(*it) < quota || extra > 0);
+                let is_owner =
+                    |it: &usize| self.members[*it].previous.get(*task) == Some(&Role::Active);
+                let found = self
+                    .with_state(task)
+                    .find(|it| fits(it) && (!only_owners || is_owner(it)));
+                if let Some(member) = found {
+                    extra -= usize::from(self.load(member) == quota);
+                    self.give(task, Role::Active, member);
+                }
+                found.is_none()
+            });
+        }
+        // By subtopology, so that equal members take turns within each.
+        left.sort_unstable();
+        for task in left {
+            let (.., member) = *self.by_load.first().expect("the group has members");
+            self.give(task, Role::Active, member);
+        }
+    }
+
+    fn assign_standbys(&mut self, tasks: &[Task], config: &StreamsConfig) {
+        let replicas = config.standby_replicas.min(self.processes.len() - 1);
+        let active: usize = self.assigned.iter().map(Tasks::len).sum();
+        let quota = (active + replicas * tasks.len()).div_ceil(self.members.len());
+        let tags = &config.rack_tags;
+        // The members with the state first, for all tasks: new replicas must not use up their quotas.
+        for is_sticky in [true, false] {
+            for task in tasks {
+                while self.holders[task].len() <= replicas {
+                    let Some(member) = self.find_standby(task, tags, is_sticky.then_some(quota))
+                    else {
+                        break;
+                    };
+                    self.give(task, Role::Standby, member);
+                }
+            }
+        }
+    }
+
+    /// With a `quota`, only a member below it that has the task's state.
+    fn find_standby(&self, task: &Task, tags: &[Str], quota: Option<usize>) -> Option<usize> {
+        let holders = || self.holders[task].iter().map(|it| self.members[*it].member);
+        let is_elsewhere = |it: &usize| {
+            holders().all(|other| other.process_id != self.members[*it].member.process_id)
+        };
+        let shared_tags = |it: &usize| {
+            let own = self.members[*it].member.client_tags.iter();
+            let own = own.filter(|tag| tags.contains(&tag.key));
+            own.filter(|tag| holders().any(|other| other.client_tags.contains(tag)))
+                .count()
+        };
+        let mut best: Option<(usize, usize)> = None;
+        for member in self.by_load.iter().map(|it| it.2).filter(is_elsewhere) {
+            let shared = shared_tags(&member);
+            if best.is_none_or(|(least, _)| shared < least) {
+                best = Some((shared, member));
+            }
+            if shared == 0 {
+                break;
+            }
+        }
+        let (least, member) = best?;
+        let Some(quota) = quota else {
+            return Some(member);
+        };
+        let mut candidates = self.with_state(task).filter(is_elsewhere);
+        candidates.find(|it| self.load(*it) < quota && shared_tags(it) == least)
+    }
+}

@@ -1,0 +1,79 @@
+//! Reconciliation: one step of a member towards its target assignment, as in a consumer group.
+//!
+//! Keeps I10: a member gets an active task only when no other member has it as active, and any task only
+//! when no other member of its process has it, because they share a state directory. A task whose role
+//! changes is revoked first.
+
+use chronik_protocol::Str;
+
+use super::state::{Current, Held, Role, State, Task, Tasks};
+
+/// A member as its heartbeat finds it.
+pub(super) struct Position<'a> {
+    /// The id under which its target and its tasks are stored.
+    pub(super) id: &'a Str,
+    pub(super) process: &'a Str,
+    pub(super) current: &'a Current,
+    /// Without it, the member still owns what it had.
+    pub(super) owned: Option<&'a Tasks>,
+}
+
+impl State {
+    /// The member's next assignment, if it changes.
+    pub(super) fn reconcile(&self, member: &Position<'_>) -> Option<Current> {
+        let (current, epoch) = (member.current, self.assignment_epoch());
+        if current.is_reconciled(epoch) || owns_any(member.owned, &current.revoking) {
+            return None;
+        }
+        let target = self.target(member.id);
+        let (mut assigned, mut revoking) = (Held::new(), Held::new());
+        for (task, held) in &current.assigned {
+            match target.get(task) == Some(&held.0) {
+                true => assigned.insert(task.clone(), *held),
+                false => revoking.insert(task.clone(), *held),
+            };
+        }
+        if owns_any(member.owned, &revoking) {
+            return Some(Current {
+                epoch: current.epoch,
+                previous_epoch: current.epoch,
+                is_waiting: false,
+                assigned,
+                revoking,
+            });
+        }
+        for (task, role) in target {
+            if !assigned.contains_key(task) && self.is_free(member, task, *role) {
+                assigned.insert(task.clone(), (*role, epoch));
+            }
+        }
+        let mut next = Current {
+            epoch,
+            previous_epoch: current.previous_epoch,
+            is_waiting: assigned.len() < target.len(),
+            assigned,
+            revoking: Held::new(),
+        };
+        if next == *current {
+            return None;
+        }
+        next.previous_epoch = current.epoch;
+        Some(next)
+    }
+
+    fn is_free(&self, member: &Position<'_>, task: &Task, role: Role) -> bool {
+        let mut others = self.holders(task).filter(|(id, _)| *id != member.id);
+        !others.any(|(id, held)| {
+            let is_local = self
+                .members
+                .get(id)
+                .is_some_and(|it| it.process_id == *member.process);
+            is_local || (role, held) == (Role::Active, Role::Active)
+        })
+    }
+}
+
+fn owns_any(owned: Option<&Tasks>, held: &Held) -> bool {
+    let mut held = held.iter();
+    held.any(|(task, (role, _))| owned.is_none_or(|owned| owned.get(task) == Some(role)))
+}

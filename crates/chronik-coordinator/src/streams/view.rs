@@ -1,0 +1,164 @@
+//! A Streams group as StreamsGroupDescribe shows it, and as a group of consumers of its source topics.
+
+use chronik_protocol::Str;
+use chronik_protocol::generated::consumer_group_describe_response as consumers;
+use chronik_protocol::generated::streams_group_describe_response::{
+    Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TopicInfo,
+    Topology,
+};
+use chronik_protocol::generated::streams_group_topology_value as stored;
+use chronik_types::{CollectBTree, Uuid};
+
+use super::StreamsGroup;
+use super::layout::Layout;
+use super::record::by_subtopology;
+use super::response::source_partitions;
+use super::state::{Role, Tasks};
+use crate::shared::Shared;
+
+const ASSIGNOR: &str = "sticky";
+
+impl StreamsGroup {
+    pub(crate) fn describe(&mut self, sh: &Shared) -> DescribedGroup {
+        let layout = self.layout(sh);
+        let members = self.state.members.iter().map(|(id, member)| {
+            let current = self.state.current(id);
+            let held: Tasks = current
+                .held()
+                .map(|(task, role)| (task.clone(), role))
+                .collect_btree();
+            let tags = member.client_tags.iter().cloned();
+            let endpoint = member.user_endpoint.clone();
+            Member {
+                member_id: id.clone(),
+                member_epoch: current.epoch,
+                instance_id: member.instance_id.clone(),
+                rack_id: member.rack_id.clone(),
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                topology_epoch: member.topology_epoch,
+                process_id: member.process_id.clone(),
+                user_endpoint: endpoint.map(|it| Endpoint {
+                    host: it.host,
+                    port: it.port,
+                }),
+                client_tags: tags
+                    .map(|it| KeyValue {
+                        key: it.key,
+                        value: it.value,
+                    })
+                    .collect(),
+                assignment: assignment(&held),
+                target_assignment: assignment(self.state.target(id)),
+                ..Member::default()
+            }
+        });
+        let topology = self.state.topology.as_ref().map(|topology| {
+            let subtopologies = topology.value.subtopologies.iter();
+            Topology {
+                epoch: topology.value.epoch,
+                subtopologies: Some(subtopologies.map(|it| subtopology(it, &layout)).collect()),
+            }
+        });
+        DescribedGroup {
+            group_id: self.id.clone(),
+            group_state: self.state().as_str().into(),
+            group_epoch: self.state.epoch(),
+            assignment_epoch: self.state.assignment_epoch(),
+            topology,
+            members: members.collect(),
+            assignor_name: Some(ASSIGNOR.into()),
+            ..DescribedGroup::default()
+        }
+    }
+
+    /// Each member is assigned the source partitions of its active tasks.
+    pub(crate) fn describe_as_consumers(&self, sh: &Shared) -> consumers::DescribedGroup {
+        let sources = self.sources_by_subtopology();
+        let count = |topic: &Str| sh.cluster.topic(topic).map(|(_, count)| count);
+        let members = self.state.members.iter().map(|(id, member)| {
+            let current = self.state.current(id);
+            let topics = source_partitions(&sources, &current.assigned, Role::Active, count);
+            let topics =
+                topics
+                    .into_iter()
+                    .map(|(topic_name, partitions)| consumers::TopicPartitions {
+                        topic_id: sh
+                            .cluster
+                            .topic(&topic_name)
+                            .map_or(Uuid::ZERO, |(id, _)| id.get()),
+                        topic_name,
+                        partitions,
+                    });
+            consumers::Member {
+                member_id: id.clone(),
+                instance_id: member.instance_id.clone(),
+                member_epoch: current.epoch,
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                assignment: consumers::Assignment {
+                    topic_partitions: topics.collect(),
+                },
+                ..consumers::Member::default()
+            }
+        });
+        consumers::DescribedGroup {
+            group_id: self.id.clone(),
+            group_state: self.state().as_str().into(),
+            group_epoch: self.state.epoch(),
+            assignment_epoch: self.state.assignment_epoch(),
+            assignor_name: ASSIGNOR.into(),
+            members: members.collect(),
+            ..consumers::DescribedGroup::default()
+        }
+    }
+}
+
+fn assignment(tasks: &Tasks) -> Assignment {
+    let ids = |role: Role| -> Vec<TaskIds> {
+        let groups =
+            by_subtopology(tasks.iter().map(|(task, role)| (task, *role)), role).into_iter();
+        groups
+            .map(|(subtopology_id, partitions)| TaskIds {
+                subtopology_id,
+                partitions,
+            })
+            .collect()
+    };
+    Assignment {
+        active_tasks: ids(Role::Active),
+        standby_tasks: ids(Role::Standby),
+        warmup_tasks: Vec::new(),
+    }
+}
+
+fn subtopology(stored: &stored::Subtopology, layout: &Layout) -> Subtopology {
+    let topics = |topics: &[stored::TopicInfo]| -> Vec<TopicInfo> {
+        let topics = topics.iter().map(|topic| {
+            let count = layout
+                .counts
+                .get(&topic.name)
+                .and_then(|it| i32::try_from(*it).ok());
+            let configs = topic.topic_configs.iter().cloned();
+            TopicInfo {
+                name: topic.name.clone(),
+                partitions: count.unwrap_or(topic.partitions),
+                replication_factor: topic.replication_factor,
+                topic_configs: configs
+                    .map(|it| KeyValue {
+                        key: it.key,
+                        value: it.value,
+                    })
+                    .collect(),
+            }
+        });
+        topics.collect()
+    };
+    Subtopology {
+        subtopology_id: stored.subtopology_id.clone(),
+        source_topics: stored.source_topics.clone(),
+        repartition_sink_topics: stored.repartition_sink_topics.clone(),
+        state_changelog_topics: topics(&stored.state_changelog_topics),
+        repartition_source_topics: topics(&stored.repartition_source_topics),
+    }
+}
