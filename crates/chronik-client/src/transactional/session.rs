@@ -20,6 +20,8 @@ use crate::{Client, ClientError, Connection, GroupOffsets, ProducerIdentity};
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last version of TxnOffsetCommit and of EndTxn in the first protocol.
 const FIRST_PROTOCOL_VERSION_MAX: i16 = 4;
+/// The last version of TxnOffsetCommit that identifies topics by name, and the newest of EndTxn.
+const SECOND_PROTOCOL_VERSION_MAX: i16 = 5;
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -185,7 +187,7 @@ impl Session {
     fn version_max(&self) -> i16 {
         match self.protocol {
             TransactionVersion::V1 => FIRST_PROTOCOL_VERSION_MAX,
-            TransactionVersion::V2 => i16::MAX,
+            TransactionVersion::V2 => SECOND_PROTOCOL_VERSION_MAX,
         }
     }
 
