@@ -294,7 +294,7 @@ impl ClassicGroup {
             Kind::Sync => self.sync_is_due(sh, now),
             Kind::Session(member) => self.session_is_due(sh, now, &member),
             Kind::Pending(member) => self.pending_is_due(sh, now, &member),
-            Kind::Rebalance(_) | Kind::Downgrade | Kind::Expiry => {}
+            Kind::Rebalance(_) | Kind::Downgrade | Kind::Assign | Kind::Expiry => {}
         }
     }
 
