@@ -25,7 +25,9 @@ API_KEYS = {
     "IncrementalAlterConfigs": 44, "AlterPartitionReassignments": 45, "ListPartitionReassignments": 46,
     "DescribeQuorum": 55, "UpdateFeatures": 57, "DescribeCluster": 60, "UnregisterBroker": 64, "ConsumerGroupHeartbeat": 68,
     "DescribeProducers": 61, "DescribeTransactions": 65, "ListTransactions": 66, "WriteTxnMarkers": 27,
-    "ListConfigResources": 74, "DescribeTopicPartitions": 75,
+    "ListConfigResources": 74, "DescribeTopicPartitions": 75, "GetTelemetrySubscriptions": 71, "PushTelemetry": 72,
+    "ShareGroupHeartbeat": 76, "ShareGroupDescribe": 77, "ShareFetch": 78, "ShareAcknowledge": 79,
+    "StreamsGroupHeartbeat": 88, "StreamsGroupDescribe": 89,
 }
 
 # What every test of records needs: a topic, records in, records out.

@@ -3,7 +3,7 @@
 
     run.py --bootstrap HOST:PORT [--kafka-libs DIR] [--data-dir DIR] [--work DIR] [--only NAME]... [--jobs N]
            [--cluster | --single-node-only] [--short] [--record] [--secured JSON]
-    run.py --list
+    run.py --list | --write-table
 
 A test whose needs the broker does not advertise (ApiVersions) is skipped by name, so it turns itself
 on when the broker can do it. Ends with one `test result:` line, in the form of `cargo test`.
@@ -23,7 +23,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 sys.dont_write_bytecode = True
 
 import harness  # noqa: E402
-import suites  # noqa: E402, F401
+import suites  # noqa: E402
 
 
 def main():
@@ -40,7 +40,11 @@ def main():
     parser.add_argument("--record", action="store_true", help="write the expected text of transcripts")
     parser.add_argument("--secured", help="run the tests of TLS and SASL, with these listeners and credentials")
     parser.add_argument("--list", action="store_true")
+    parser.add_argument("--write-table", action="store_true", help="write the table of clients in docs/compatibility.md")
     args = parser.parse_args()
+    if args.write_table:
+        suites.compatibility.write_table()
+        return 0
     chosen = [test for test in harness.TESTS.values()
               if test.alone in (None, not args.cluster)
               and (args.list or test.secured == bool(args.secured))

@@ -18,6 +18,7 @@ pub(crate) fn ready() -> bool {
         "go/oldsarama",
         "go/kafkago",
         "go/franzgroups",
+        "go/franzshare",
         "go/secured",
         "go/transactions",
         "kafka_python_own/installed.txt",
@@ -65,6 +66,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
             "./kafkago",
             "./franz",
             "./franzgroups",
+            "./franzshare",
             "./secured",
             "./transactions",
         ])

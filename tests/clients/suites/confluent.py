@@ -34,6 +34,20 @@ def set_config(context, kind: str, name: str, key: str, value: str | None) -> No
     client.incremental_alter_configs([resource])[resource].result(20)
 
 
+def configure_group(context, group: str, settings: dict) -> None:
+    """Sets configurations of a group, and waits until every broker has them."""
+    entries = [ConfigEntry(key, str(value), incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
+    resource, client = ConfigResource("group", group, incremental_configs=entries), admin(context)
+    client.incremental_alter_configs([resource])[resource].result(20)
+
+    def has_them(node):
+        described = client.describe_configs([resource], broker=node)[resource].result(20)
+        return all(described[entry.name].value == entry.value for entry in entries)
+
+    for node in client.list_topics(timeout=10).brokers:
+        eventually(f"node {node} has the configuration of {group}", lambda node=node: has_them(node))
+
+
 def leader(context, name, partition):
     return admin(context).list_topics(name, timeout=10).topics[name].partitions[partition].leader
 

@@ -9,7 +9,7 @@ NEEDS = ["Metadata", "DescribeConfigs", "IncrementalAlterConfigs"]
 
 
 def configs(context, *args):
-    return context.java("kafka.admin.ConfigCommand", "--bootstrap-server", context.bootstrap, *args).decode()
+    return context.java("ConfigCommand", "--bootstrap-server", context.bootstrap, *args).decode()
 
 
 def node_id(context):

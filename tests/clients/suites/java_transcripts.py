@@ -14,7 +14,7 @@ A transcript is a text in `transcripts/`, both the list of calls and what they a
 to a shell. Ids, times, addresses and spaces are made alike. `start WORD COMMAND` lets a tool run until `stop` or `kill`, and
 goes on when it has said the word; `until WORD COMMAND` calls it again and again until its answer has the word. Expected text
 is written by `cargo xtask clients --against-kafka --record`, that of `transcripts/three/`, which is for three nodes, with
-`--cluster` too.
+`--cluster` too. `start` also knows `word-counter`, the Streams application of `java/WordCounter.java`.
 
 `FOLLOWER_ID`, `FOLLOWER_DIRECTORY` and `FOLLOWER_CONFIG` stand for a voter that does not lead the metadata quorum: its node id,
 its directory id, and a file that describes it to `kafka-metadata-quorum add-controller`.
@@ -36,6 +36,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from harness import die_with_parent, eventually, test
 from suites import confluent
 from suites.confluent_groups import ADMIN
+from suites.streams_groups import word_counter
 
 FOLDER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "transcripts")
 THREE = os.path.join(FOLDER, "three")
@@ -46,7 +47,7 @@ NEEDS = [*ADMIN, "CreateTopics", "DeleteTopics", "CreatePartitions", "DeleteReco
 CALL_SECONDS_MAX = 60
 # The tools by the names of Kafka's scripts; the compaction tester has none, and is named as they are.
 TOOLS = {
-    "kafka-topics": "TopicCommand", "kafka-configs": "kafka.admin.ConfigCommand", "kafka-groups": "GroupsCommand",
+    "kafka-topics": "TopicCommand", "kafka-configs": "ConfigCommand", "kafka-groups": "GroupsCommand",
     "kafka-consumer-groups": "consumer.group.ConsumerGroupCommand", "kafka-get-offsets": "GetOffsetShell",
     "kafka-delete-records": "DeleteRecordsCommand", "kafka-log-dirs": "LogDirsCommand", "kafka-cluster": "ClusterTool",
     "kafka-broker-api-versions": "BrokerApiVersionsCommand", "kafka-client-metrics": "ClientMetricsCommand",
@@ -58,6 +59,8 @@ TOOLS = {
     "kafka-leader-election": "LeaderElectionCommand", "kafka-delegation-tokens": "DelegationTokenCommand",
     "kafka-log-compaction-tester": "LogCompactionTester", "kafka-transactions": "TransactionsCommand",
     "kafka-features": "FeatureCommand", "kafka-reassign-partitions": "reassign.ReassignPartitionsCommand",
+    "kafka-share-groups": "consumer.group.ShareGroupCommand", "kafka-streams-groups": "streams.StreamsGroupCommand",
+    "kafka-console-share-consumer": "consumer.ConsoleShareConsumer",
 }
 # They want the server before their own command.
 SERVER_FIRST = ["kafka-features", "kafka-metadata-quorum", "kafka-transactions"]
@@ -202,11 +205,15 @@ class Session:
         return eventually(f"{words[0]} says {word}", answer, 30)
 
     def start(self, until, words):
-        main, args = self.whole(words)
+        if words[0] == "word-counter":
+            command = [*word_counter(self.context), *words[1:], "--bootstrap-server", self.context.bootstrap]
+        else:
+            main, args = self.whole(words)
+            command = [*self.java, main, *args]
         path = self.context.path("started")
         with open(path, "wb") as log:
-            self.started = subprocess.Popen([*self.java, main, *args], stdout=log, preexec_fn=die_with_parent), path
-        eventually(f"{words[0]} says {until}", lambda: until in read(path), 30)
+            self.started = subprocess.Popen(command, stdout=log, preexec_fn=die_with_parent), path
+        eventually(f"{words[0]} says {until}", lambda: until in read(path), CALL_SECONDS_MAX)
         return ""
 
     def stop(self, by):
@@ -254,7 +261,7 @@ def names(folder, disturbing=False):
 
 
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER), alone=True,
-      long=["day", "load", "streams-reset"])
+      long=["day", "load", "share-groups", "streams-groups", "streams-reset"])
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER, disturbing=True), alone=True,
       undisturbed=True)
 def transcript(context, name):

@@ -33,6 +33,8 @@ type Words struct {
 	Value     string `json:"value"`
 	Output    string `json:"output"`
 	Committed bool   `json:"committed"`
+	// For share groups; suites/share_groups.py describes them.
+	Types []string `json:"types"`
 }
 
 // Record is one record; nil bytes are null.

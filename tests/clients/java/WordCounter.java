@@ -1,0 +1,53 @@
+// One instance of a Kafka Streams application in a Streams group (KIP-1071), with exactly_once_v2.
+//
+//     WordCounter.java APPLICATION INPUT OUTPUT --bootstrap-server BOOTSTRAP
+//
+// It repartitions the input by value, counts in a store with a changelog, and writes every count. While it is running it
+// prints "active N standby M" whenever the numbers of its tasks change. On SIGTERM it leaves the group.
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Map;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.StreamsConfig;
+import org.apache.kafka.streams.kstream.Grouped;
+import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.state.Stores;
+
+public class WordCounter {
+    public static void main(String[] args) throws Exception {
+        var builder = new StreamsBuilder();
+        builder.<String, String>stream(args[1])
+            .groupBy((key, word) -> word, Grouped.as("words"))
+            .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts")).withCachingDisabled())
+            .toStream()
+            .mapValues(count -> count.toString())
+            .to(args[2]);
+        Path state = Files.createTempDirectory("word-counter");
+        var streams = new KafkaStreams(builder.build(), new StreamsConfig(Map.of(
+            "bootstrap.servers", args[4],
+            "application.id", args[0],
+            "client.id", "counter",
+            "group.protocol", "streams",
+            "processing.guarantee", "exactly_once_v2",
+            "state.dir", state.toString(),
+            "default.key.serde", Serdes.StringSerde.class,
+            "default.value.serde", Serdes.StringSerde.class)));
+        var leave = CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(leave)));
+        streams.start();
+        String printed = "";
+        while (streams.state().isRunningOrRebalancing()) {
+            for (var thread : streams.metadataForLocalThreads()) {
+                String tasks = "active " + thread.activeTasks().size() + " standby " + thread.standbyTasks().size();
+                if (streams.state() == KafkaStreams.State.RUNNING && !tasks.equals(printed)) {
+                    System.out.println(printed = tasks);
+                }
+            }
+            Thread.sleep(50);
+        }
+    }
+}
