@@ -2,6 +2,7 @@
 
 `run.py --write-table` writes it.
 """
+
 import os
 import re
 
@@ -45,7 +46,9 @@ def is_tested(client: str, capability: str) -> bool:
 
 def current_page() -> tuple[str, str]:
     """The page as it is, and with the table that the tests give."""
-    rows = [[client, *("✓" if is_tested(client, capability) else "–" for capability in CAPABILITIES)] for client in CLIENTS]
+    rows = [
+        [client, *("✓" if is_tested(client, capability) else "–" for capability in CAPABILITIES)] for client in CLIENTS
+    ]
     lines = [f"| {' | '.join(row)} |\n" for row in [["Client", *CAPABILITIES], *rows]]
     lines.insert(1, f"|---|{':-:|' * len(CAPABILITIES)}\n")
     with open(PAGE, encoding="utf-8") as file:
@@ -62,4 +65,6 @@ def write_table() -> None:
 @test("compatibility.table", [], alone=True)
 def table_is_current(_context):
     written, expected = current_page()
-    assert written == expected, "docs/compatibility.md is out of date: target/clients/venv/bin/python tests/clients/run.py --write-table"
+    assert written == expected, (
+        "docs/compatibility.md is out of date: target/clients/venv/bin/python tests/clients/run.py --write-table"
+    )

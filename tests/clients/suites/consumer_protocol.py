@@ -1,12 +1,13 @@
 """Consumer groups of KIP-848 through librdkafka, the Java client and franz-go, and the migration of live groups."""
+
 import os
 import re
 
-from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupType, KafkaException, Producer, TopicPartition
-
 import harness
 import steered
+from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupType, KafkaException, Producer, TopicPartition
 from harness import eventually, test
+
 from suites import confluent
 from suites.confluent_groups import ADMIN
 from suites.java_groups import STEERED
@@ -27,8 +28,15 @@ class Librdkafka:
             config["group.protocol"] = "consumer"
         else:
             config.update({"partition.assignment.strategy": strategy, "heartbeat.interval.ms": 300})
-        self.consumer = Consumer({"bootstrap.servers": context.bootstrap, "group.id": group, "auto.offset.reset": "earliest",
-                                  "fetch.wait.max.ms": 100, **config})
+        self.consumer = Consumer(
+            {
+                "bootstrap.servers": context.bootstrap,
+                "group.id": group,
+                "auto.offset.reset": "earliest",
+                "fetch.wait.max.ms": 100,
+                **config,
+            }
+        )
         self.consumer.subscribe([topic], on_assign=self.assigned, on_revoke=self.revoked, on_lost=self.lost)
 
     def assigned(self, _consumer, partitions):
@@ -103,8 +111,10 @@ class Group:
             if sorted(p for share in shares for p in share) != list(range(PARTITIONS)):
                 return False
             described = self.describe()
-            return (min(map(len, shares)) == PARTITIONS // len(shares)
-                    and (described.state, described.type) == (ConsumerGroupState.STABLE, group_type))
+            return min(map(len, shares)) == PARTITIONS // len(shares) and (described.state, described.type) == (
+                ConsumerGroupState.STABLE,
+                group_type,
+            )
 
         eventually(f"{len(self.members)} members share the partitions in a group of {group_type}", is_settled, 60)
         for partition in range(PARTITIONS):
@@ -189,7 +199,11 @@ def regex(context):
     for created in group.admin.create_topics([confluent.NewTopic(f"{group.topic}-{end}", 1) for end in "1x"]).values():
         created.result(20)
     expected = {group.topic, f"{group.topic}-1"}
-    eventually("the new topic is assigned", lambda: group.read() and {p.topic for p in member.consumer.assignment()} == expected, 40)
+    eventually(
+        "the new topic is assigned",
+        lambda: group.read() and {p.topic for p in member.consumer.assignment()} == expected,
+        40,
+    )
 
 
 @test("consumer_protocol.transaction", [*NEEDS, "TxnOffsetCommit"], long=True)
@@ -200,7 +214,9 @@ def transaction(context):
     producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": group.name})
     producer.init_transactions(20)
     producer.begin_transaction()
-    producer.send_offsets_to_transaction([TopicPartition(group.topic, 0, 1)], member.consumer.consumer_group_metadata(), 20)
+    producer.send_offsets_to_transaction(
+        [TopicPartition(group.topic, 0, 1)], member.consumer.consumer_group_metadata(), 20
+    )
     producer.commit_transaction(20)
     assert member.consumer.committed([TopicPartition(group.topic, 0)], timeout=20)[0].offset == 1
 
@@ -217,7 +233,9 @@ def kafka_tools(context):
     state = command("--describe", "--group", group.name, "--state", "--verbose")
     assert re.search(rf"{group.name}\s+\S+\s+\(\d+\)\s+uniform\s+Stable\s+2\s+2\s+1", state), state
     members = command("--describe", "--group", group.name, "--members", "--verbose")
-    assert re.search(rf"/127.0.0.1\s+shown\s+4\s+2\s+{group.topic}:0,1,2,3\s+2\s+{group.topic}:0,1,2,3", members), members
+    assert re.search(rf"/127.0.0.1\s+shown\s+4\s+2\s+{group.topic}:0,1,2,3\s+2\s+{group.topic}:0,1,2,3", members), (
+        members
+    )
     assert re.search(rf"{group.name}\s+Consumer\s+Stable", listed := command("--list", "--state", "--type")), listed
     group.leave(member)
     assert "successful" in command("--delete", "--group", group.name)

@@ -45,6 +45,7 @@ NEEDS = [*ADMIN, "CreateTopics", "DeleteTopics", "CreatePartitions", "DeleteReco
          "AlterPartitionReassignments", "UpdateFeatures", "UnregisterBroker"]
 
 CALL_SECONDS_MAX = 60
+NO_LOG = "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"
 # The tools by the names of Kafka's scripts; the compaction tester has none, and is named as they are.
 TOOLS = {
     "kafka-topics": "TopicCommand", "kafka-configs": "ConfigCommand", "kafka-groups": "GroupsCommand",
@@ -96,7 +97,7 @@ class Session:
         self.started = None
         self.follower = {}
         self.java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-                     "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", f"{context.kafka_libs}/*"]
+                     NO_LOG, "-cp", f"{context.kafka_libs}/*"]
         self.program = subprocess.Popen(
             [*self.java, os.path.join(FOLDER, "Tools.java")], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             preexec_fn=die_with_parent)
@@ -206,7 +207,7 @@ class Session:
 
     def start(self, until, words):
         if words[0] == "word-counter":
-            command = [*word_counter(self.context), *words[1:], "--bootstrap-server", self.context.bootstrap]
+            command = [*word_counter(self.context, NO_LOG), *words[1:], "--bootstrap-server", self.context.bootstrap]
         else:
             main, args = self.whole(words)
             command = [*self.java, main, *args]

@@ -4,23 +4,32 @@ The Java and Go programs are steered as in steered.py, with these commands:
 
     join         member, group, topic, count: the records that it asks for in one fetch
     poll         member -> [[offset, delivery count, value], ...]
-    acknowledge  member, types: "accept", "release", "reject" or "renew" for each record of the last poll; waits for the broker
+    acknowledge  member, types: "accept", "release", "reject" or "renew" for each record of the last poll;
+                 waits for the broker
     leave        member
 """
+
 import os
 import time
 from typing import NamedTuple
 
-from confluent_kafka import AcknowledgeType, KafkaException, Producer, ShareConsumer, TopicPartition
-from confluent_kafka.admin import NewTopic
-
 import harness
 import steered
+from confluent_kafka import AcknowledgeType, KafkaException, Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import NewTopic
 from harness import RECORDS, eventually, test
 from records import START_MS, Record
+
 from suites import confluent
 
-NEEDS = [*RECORDS, "DescribeConfigs", "IncrementalAlterConfigs", "ShareGroupHeartbeat", "ShareFetch", "ShareAcknowledge"]
+NEEDS = [
+    *RECORDS,
+    "DescribeConfigs",
+    "IncrementalAlterConfigs",
+    "ShareGroupHeartbeat",
+    "ShareFetch",
+    "ShareAcknowledge",
+]
 FRANZ = os.path.join(harness.INSTALLED, "go", "franzshare")
 JAVA = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "java", "ShareMembers.java")
 RECORDS_PER_FETCH = 5
@@ -44,9 +53,16 @@ class Librdkafka:
         return getattr(self, do)(**words)
 
     def join(self, member, group, topic, count):
-        self.consumers[member] = ShareConsumer({
-            "bootstrap.servers": self.context.bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit",
-            "max.poll.records": count, "fetch.wait.max.ms": 100, "log_level": 3})
+        self.consumers[member] = ShareConsumer(
+            {
+                "bootstrap.servers": self.context.bootstrap,
+                "group.id": group,
+                "share.acknowledgement.mode": "explicit",
+                "max.poll.records": count,
+                "fetch.wait.max.ms": 100,
+                "log_level": 3,
+            }
+        )
         self.consumers[member].subscribe([topic])
 
     def poll(self, member):
@@ -85,7 +101,11 @@ class Queue:
     def __init__(self, context, client, **settings):
         self.context, self.client = context, client
         self.topic, self.name = confluent.create_topic(context, "queue"), context.topic("share")
-        defaults = {"share.auto.offset.reset": "earliest", "share.heartbeat.interval.ms": 200, "share.assignment.interval.ms": 0}
+        defaults = {
+            "share.auto.offset.reset": "earliest",
+            "share.heartbeat.interval.ms": 200,
+            "share.assignment.interval.ms": 0,
+        }
         confluent.configure_group(context, self.name, {**defaults, **settings})
         self.members, self.joined, self.written = [], 0, 0
 
@@ -102,8 +122,12 @@ class Queue:
     def write(self, count):
         """Appends records in batches of the size of a fetch; their offsets."""
         offsets = list(range(self.written, self.written + count))
-        records = [Record(f"key {n}".encode(), value_at(n).encode(), [("origin", b"test")], START_MS + n) for n in offsets]
-        assert confluent.produce(self.context, self.topic, records, **{"batch.num.messages": RECORDS_PER_FETCH}) == offsets
+        records = [
+            Record(f"key {n}".encode(), value_at(n).encode(), [("origin", b"test")], START_MS + n) for n in offsets
+        ]
+        assert (
+            confluent.produce(self.context, self.topic, records, **{"batch.num.messages": RECORDS_PER_FETCH}) == offsets
+        )
         self.written += count
         return offsets
 
@@ -210,7 +234,11 @@ def read_committed(context, client):
     producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": queue.name})
     producer.init_transactions(20)
     # Each transaction has two records and a marker.
-    for first, end in [(0, producer.commit_transaction), (3, producer.abort_transaction), (6, producer.commit_transaction)]:
+    for first, end in [
+        (0, producer.commit_transaction),
+        (3, producer.abort_transaction),
+        (6, producer.commit_transaction),
+    ]:
         producer.begin_transaction()
         for offset in (first, first + 1):
             producer.produce(queue.topic, value_at(offset).encode())
@@ -219,7 +247,9 @@ def read_committed(context, client):
     queue.join()
     assert (found := queue.work(4)) == first_deliveries([0, 1, 6, 7]), found
     queue.written, reader = 9, confluent.consumer(context)
-    eventually("the last marker is written", lambda: reader.get_watermark_offsets(TopicPartition(queue.topic, 0), 10)[1] == 9)
+    eventually(
+        "the last marker is written", lambda: reader.get_watermark_offsets(TopicPartition(queue.topic, 0), 10)[1] == 9
+    )
     queue.assert_drained()
 
 
@@ -262,9 +292,15 @@ def dead_letters(context, kind):
     topic, admin = f"dlq.{context.topic('letters')}", confluent.admin(context)
     admin.create_topics([NewTopic(topic, 3, config={"errors.deadletterqueue.group.enable": "true"})])[topic].result(20)
     eventually(f"{topic} has leaders", lambda: confluent.led(context, topic, 3))
-    queue = Queue(context, Librdkafka(context), **{
-        "share.delivery.count.limit": 2, "errors.deadletterqueue.topic.name": topic,
-        "errors.deadletterqueue.copy.record.enable": str(kind == "copied").lower()})
+    queue = Queue(
+        context,
+        Librdkafka(context),
+        **{
+            "share.delivery.count.limit": 2,
+            "errors.deadletterqueue.topic.name": topic,
+            "errors.deadletterqueue.copy.record.enable": str(kind == "copied").lower(),
+        },
+    )
     queue.join()
     queue.write(3)
     began_ms = int(time.time() * 1000)
@@ -275,9 +311,21 @@ def dead_letters(context, kind):
     reader.assign([TopicPartition(topic, partition, 0) for partition in range(3)])
     eventually("two dead letters", lambda: letters.extend(reader.consume(10, 0.2)) or len(letters) >= 2)
     for letter, (offset, count, reason) in zip(letters, DEAD_LETTERS, strict=True):
-        fields = {"topic": queue.topic, "partition": 0, "offset": offset, "group": queue.name, "delivery.count": count,
-                  "message": reason}
-        assert letter.headers() == [(f"__dlq.errors.{name}", str(value).encode()) for name, value in fields.items()], letter.headers()
+        fields = {
+            "topic": queue.topic,
+            "partition": 0,
+            "offset": offset,
+            "group": queue.name,
+            "delivery.count": count,
+            "message": reason,
+        }
+        assert letter.headers() == [(f"__dlq.errors.{name}", str(value).encode()) for name, value in fields.items()], (
+            letter.headers()
+        )
         copy = (f"key {offset}".encode(), value_at(offset).encode()) if kind == "copied" else (None, None)
-        assert (letter.partition(), letter.key(), letter.value()) == (0, *copy), (letter.partition(), letter.key(), letter.value())
+        assert (letter.partition(), letter.key(), letter.value()) == (0, *copy), (
+            letter.partition(),
+            letter.key(),
+            letter.value(),
+        )
         assert letter.timestamp()[1] >= began_ms, letter.timestamp()

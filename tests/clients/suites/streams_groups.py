@@ -1,11 +1,12 @@
 """Streams groups of KIP-1071 through a Kafka Streams application."""
+
 import collections
 import os
 
-from confluent_kafka import KafkaException, Producer, TopicPartition
-
 import harness
+from confluent_kafka import KafkaException, Producer, TopicPartition
 from harness import RECORDS, eventually, test
+
 from suites import confluent
 
 NEEDS = [*RECORDS, "DescribeConfigs", "IncrementalAlterConfigs", "TxnOffsetCommit", "StreamsGroupHeartbeat"]
@@ -15,9 +16,9 @@ PARTITIONS = 2
 WORDS = [f"word-{number}" for number in range(10)]
 
 
-def word_counter(context):
+def word_counter(context, *flags):
     """The command of the application, without its arguments."""
-    return [*context.java_machine(f"-Djava.io.tmpdir={context.work}", libs=LIBS), SOURCE]
+    return [*context.java_machine(f"-Djava.io.tmpdir={context.work}", *flags, libs=LIBS), SOURCE]
 
 
 class Application:
@@ -26,11 +27,20 @@ class Application:
     def __init__(self, context):
         self.context, self.name = context, context.topic("streams")
         self.input, self.output = (confluent.create_topic(context, name, PARTITIONS) for name in ["words", "counts"])
-        confluent.configure_group(context, self.name, {
-            "streams.num.standby.replicas": 1, "streams.heartbeat.interval.ms": 200,
-            "streams.initial.rebalance.delay.ms": 0, "streams.assignment.interval.ms": 0})
+        confluent.configure_group(
+            context,
+            self.name,
+            {
+                "streams.num.standby.replicas": 1,
+                "streams.heartbeat.interval.ms": 200,
+                "streams.initial.rebalance.delay.ms": 0,
+                "streams.assignment.interval.ms": 0,
+            },
+        )
         self.producer = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True})
-        self.reader = confluent.consumer(context, **{"isolation.level": "read_committed", "enable.partition.eof": False})
+        self.reader = confluent.consumer(
+            context, **{"isolation.level": "read_committed", "enable.partition.eof": False}
+        )
         self.reader.assign([TopicPartition(self.output, partition, 0) for partition in range(PARTITIONS)])
         self.rounds, self.counts = 0, collections.defaultdict(list)
 
@@ -81,7 +91,9 @@ def exactly_once(context):
     application.assert_counted()
     topics = confluent.admin(context).list_topics(timeout=10).topics
     internal = {name: len(topic.partitions) for name, topic in topics.items() if name.startswith(application.name)}
-    assert internal == {f"{application.name}-{end}": PARTITIONS for end in ["words-repartition", "counts-changelog"]}, internal
+    assert internal == {f"{application.name}-{end}": PARTITIONS for end in ["words-repartition", "counts-changelog"]}, (
+        internal
+    )
 
     second = application.start()
     eventually("the second instance runs", lambda: application.write(1) or second.said() or second.program.poll(), 90)

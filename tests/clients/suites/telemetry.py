@@ -1,4 +1,5 @@
 """Client telemetry of KIP-714. Kafka advertises its APIs only with a metrics reporter that receives them."""
+
 import os
 import re
 
@@ -21,11 +22,16 @@ def pushes_metrics(context):
     def push_errors():
         return re.findall(r"PushTelemetryResponseData\(throttleTimeMs=\d+, errorCode=(-?\d+)", producer.complained())
 
-    subscription("--alter", "--metrics", "org.apache.kafka.producer.", "--interval", "500", "--match", f"client_id={name}")
+    subscription(
+        "--alter", "--metrics", "org.apache.kafka.producer.", "--interval", "500", "--match", f"client_id={name}"
+    )
     producer = harness.Started(context, [*context.java_machine(LOG_RESPONSES), SOURCE, context.bootstrap, name])
     eventually("the client has an instance id", lambda: producer.said() or producer.program.poll(), 60)
     instance_id = producer.said().strip()
-    assert re.fullmatch(r"[\w-]{22}", instance_id) and instance_id != "A" * 22, (instance_id, producer.complained()[-2000:])
+    assert re.fullmatch(r"[\w-]{22}", instance_id) and instance_id != "A" * 22, (
+        instance_id,
+        producer.complained()[-2000:],
+    )
     eventually("the client pushes three times", lambda: len(push_errors()) >= 3, 30)
     assert set(push_errors()) == {"0"}, push_errors()
     subscription("--delete")
