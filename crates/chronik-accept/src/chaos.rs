@@ -1,5 +1,5 @@
 //! The chaos run: three node processes under faults, with librdkafka, the Java client and franz-go
-//! as idempotent producers and group consumers.
+//! as idempotent producers and as members of classic, consumer and share groups.
 //!
 //! ```text
 //! start ─► every client works ─► fault ─► healthy again ─► fault ... ─► every record is
@@ -15,6 +15,7 @@
 mod client;
 mod fault;
 mod ledger;
+mod members;
 mod report;
 mod rounds;
 mod system;

@@ -15,6 +15,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -34,8 +35,17 @@ public class Chaos {
             switch (words[0]) {
                 case "send" -> send(producer, words[1], words[2], Integer.parseInt(words[3]), words[4]);
                 case "join" -> {
-                    List<String> topics = List.of(words).subList(3, words.length);
-                    new Thread(() -> consume(args[0], words[1], words[2], topics), "member " + words[1]).start();
+                    List<String> topics = List.of(words).subList(4, words.length);
+                    new Thread(() -> consume(args[0], words[1], words[2], words[3], topics), "member " + words[1]).start();
+                }
+                case "share" -> {
+                    List<String> topics = List.of(words).subList(4, words.length);
+                    Duration lifetime = Duration.ofSeconds(Long.parseLong(words[2]));
+                    new Thread(() -> {
+                        while (true) {
+                            share(args[0], words[1], lifetime, words[3], topics);
+                        }
+                    }, "member " + words[1]).start();
                 }
                 case "leave" -> LEAVING.add(words[1]);
                 // The producer follows a new topic id by itself.
@@ -55,8 +65,9 @@ public class Chaos {
         });
     }
 
-    private static void consume(String bootstrap, String member, String group, List<String> topics) {
-        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group, "auto.offset.reset", "earliest");
+    private static void consume(String bootstrap, String member, String protocol, String group, List<String> topics) {
+        Map<String, Object> config = Map.of(
+            "bootstrap.servers", bootstrap, "group.protocol", protocol, "group.id", group, "auto.offset.reset", "earliest");
         try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(topics, new ConsumerRebalanceListener() {
                 @Override
@@ -70,13 +81,36 @@ public class Chaos {
                 public void onPartitionsRevoked(Collection<TopicPartition> partitions) { }
             });
             while (!LEAVING.remove(member)) {
-                for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(200))) {
-                    System.out.println("read " + member + " " + record.topic() + " " + record.partition() + " "
-                        + record.offset() + " " + Base64.getEncoder().encodeToString(record.value()));
-                }
+                consumer.poll(Duration.ofMillis(200)).forEach(record -> report(member, record));
             }
         }
         System.out.println("left " + member);
+    }
+
+    private static void share(String bootstrap, String member, Duration lifetime, String group, List<String> topics) {
+        System.out.println("opening " + member);
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group);
+        try (var consumer = new KafkaShareConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.subscribe(topics);
+            for (long end = System.nanoTime() + lifetime.toNanos(); System.nanoTime() < end;) {
+                var records = consumer.poll(Duration.ofMillis(200));
+                records.forEach(record -> report(member, record));
+                // A commit accepts the records of the last poll.
+                consumer.commitSync().forEach((partition, failure) -> {
+                    if (failure.isEmpty()) {
+                        records.records(partition.topicPartition()).forEach(record -> System.out.println("accepted " + place(record)));
+                    }
+                });
+            }
+        }
+    }
+
+    private static void report(String member, ConsumerRecord<byte[], byte[]> record) {
+        System.out.println("read " + member + " " + place(record) + " " + Base64.getEncoder().encodeToString(record.value()));
+    }
+
+    private static String place(ConsumerRecord<byte[], byte[]> record) {
+        return record.topic() + " " + record.partition() + " " + record.offset();
     }
 
     private static void fail(String what, Throwable error) {

@@ -136,9 +136,10 @@ def main(bootstrap: str) -> None:
         match line.split():
             case ["send", record_id, topic, partition, value]:
                 recreated.get(topic, first_producer).send(record_id, topic, int(partition), base64.b64decode(value))
-            case ["join", member, group, *topics]:
+            case ["join", member, protocol, group, *topics]:
                 leaving[member] = threading.Event()
-                start(partial(run_member, {**config, "group.id": group}, member, topics, leaving[member]))
+                member_config = {**config, "group.id": group, "group.protocol": protocol}
+                start(partial(run_member, member_config, member, topics, leaving[member]))
             case ["leave", member]:
                 leaving.pop(member).set()
             case ["recreated", topic]:

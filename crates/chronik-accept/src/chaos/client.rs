@@ -3,8 +3,9 @@
 //! | command, on standard input | meaning |
 //! |---|---|
 //! | `send ID TOPIC PARTITION VALUE` | produce a record with the topic's producer; all topics start with the same one |
-//! | `join MEMBER GROUP TOPIC...` | start a consumer that subscribes and commits automatically |
+//! | `join MEMBER PROTOCOL GROUP TOPIC...` | start a consumer that subscribes and commits automatically; the protocol is `classic` or `consumer` |
 //! | `leave MEMBER` | close that consumer |
+//! | `share MEMBER SECONDS GROUP TOPIC...` | start a share consumer that accepts every record, and replace it after every so many seconds |
 //! | `recreated TOPIC` | do what the library requires of an application after a topic's re-creation |
 //!
 //! | event, on standard output | meaning |
@@ -12,6 +13,8 @@
 //! | `acked ID OFFSET` | the record is acknowledged; the offset is negative if it is unknown |
 //! | `assigned MEMBER TOPIC PARTITION` | the consumer will start at the committed offset |
 //! | `read MEMBER TOPIC PARTITION OFFSET VALUE` | the consumer received a record |
+//! | `opening MEMBER` | the member's last share consumer is closed, and its next one has yet to fetch |
+//! | `accepted TOPIC PARTITION OFFSET` | the broker has confirmed a share consumer's acceptance of the record |
 //! | `left MEMBER` | the consumer is closed |
 //! | `deadlocked MEMBER` | librdkafka stopped on its own locks; a new consumer takes over |
 //! | `fatal TEXT` | a record was not delivered, or a client cannot continue |
@@ -204,6 +207,14 @@ fn parse(line: &str) -> Option<Event<'_>> {
             partition: partition.parse().ok()?,
             offset: offset.parse().ok()?,
             content: BASE64_STANDARD.decode(value).ok()?,
+        },
+        ["opening", member] => Event::Opening {
+            member: member.parse().ok()?,
+        },
+        ["accepted", topic, partition, offset] => Event::Accepted {
+            topic,
+            partition: partition.parse().ok()?,
+            offset: offset.parse().ok()?,
         },
         ["left", member] => Event::Left {
             member: member.parse().ok()?,

@@ -17,7 +17,8 @@ use tokio::time::sleep;
 
 use super::client::Library;
 use super::ledger::{RECREATED, TOPICS, TRIMMED, any_partition};
-use super::system::{NODES, RECREATED_MEMBER, STEADY_MEMBERS, System, group};
+use super::members::{CONSUMER_MEMBERS, RECREATED_MEMBER, STEADY_MEMBERS, group};
+use super::system::{NODES, System};
 use crate::Failure;
 
 const PRODUCER_EXPIRATION: &str = "producer.id.expiration.ms";
@@ -61,8 +62,8 @@ pub(super) enum Fault {
     DeleteRecords { percent: i64, killed: Option<usize> },
     /// The producers are idle for longer than their expiration, and all nodes restart.
     ExpireProducers,
-    /// This member of each library's group leaves and joins again.
-    Rebalance { member: u32 },
+    /// These members leave and join again in every library, one after the other.
+    Rebalance { members: [u32; 2] },
 }
 
 impl Kind {
@@ -116,7 +117,7 @@ impl Kind {
             },
             Self::ExpireProducers => Fault::ExpireProducers,
             Self::Rebalance => Fault::Rebalance {
-                member: STEADY_MEMBERS[usize::from(coin)],
+                members: [STEADY_MEMBERS, CONSUMER_MEMBERS].map(|pair| pair[usize::from(coin)]),
             },
         }
     }
@@ -154,9 +155,11 @@ impl Fault {
                 delete_records(system, percent, killed.as_slice()).await
             }
             Self::ExpireProducers => expire_producers(system).await,
-            Self::Rebalance { member } => {
-                system.leave(member).await?;
-                system.join(member);
+            Self::Rebalance { members } => {
+                for member in members {
+                    system.leave(member).await?;
+                    system.join(member);
+                }
                 Ok(())
             }
         }

@@ -1,8 +1,10 @@
 //! What the clients sent and received: a history per topic, and the records still under way.
 //!
-//! A record is outstanding until it is acknowledged and the group of every library has read it. The
+//! A record is outstanding until it is acknowledged and every group has read it. The
 //! checker of `chronik-verify` finds losses, duplicates and reordering in the histories. A consumer
 //! may read a record again only after an assignment, and then not below its group's commit.
+//! A share consumer may read a record again, unless its acceptance was confirmed before the consumer
+//! was opened. The libraries fetch ahead, so an older consumer's fetch may have begun before that.
 
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,7 @@ use chronik_verify::{Recorder, Workload, check};
 use rand::Rng;
 
 use super::client::Library;
+use super::members::{self, Protocol};
 use crate::Failure;
 
 /// No record of this topic is ever deleted.
@@ -50,6 +53,14 @@ pub(super) enum Event<'a> {
         offset: u64,
         content: Vec<u8>,
     },
+    Opening {
+        member: u32,
+    },
+    Accepted {
+        topic: &'a str,
+        partition: i32,
+        offset: u64,
+    },
     Left {
         member: u32,
     },
@@ -77,6 +88,10 @@ pub(super) struct Work {
     pub(super) left: BTreeSet<u32>,
     /// Consumers that were replaced. Their groups must still receive every record.
     pub(super) deadlocks: u64,
+    /// Confirmed acceptances of the share group.
+    pub(super) accepted: u64,
+    /// By share member, the number of those acceptances when its current consumer was opened.
+    accepted_at_opening: BTreeMap<u32, u64>,
 }
 
 /// The state of a run's clients.
@@ -103,8 +118,10 @@ struct Topic {
     log_starts: BTreeMap<i32, u64>,
     /// By member process and partition, the next offset; absent until the first read of an assignment.
     positions: BTreeMap<(u32, i32), u64>,
-    /// By library and partition, an offset that its group is known to have committed.
-    commits: BTreeMap<(Library, i32), u64>,
+    /// By group and partition, an offset that the group is known to have committed.
+    commits: BTreeMap<(Library, Protocol, i32), u64>,
+    /// By library, partition and offset, the number of the record's first confirmed acceptance, from 1.
+    acceptances: BTreeMap<(Library, i32, u64), u64>,
     /// By member process and partition, the known commit at the time of the assignment. A later
     /// commit may be the member's own, for records that it has yet to report.
     resume_floors: BTreeMap<(u32, i32), u64>,
@@ -118,7 +135,7 @@ struct Sent {
     partition: i32,
     invoked_ns: u64,
     is_acked: bool,
-    unread_by: BTreeSet<Library>,
+    unread_by: BTreeSet<(Library, Protocol)>,
 }
 
 impl Ledger {
@@ -157,7 +174,7 @@ impl Ledger {
             partition,
             invoked_ns: state.workload.recorder.stamp(),
             is_acked: false,
-            unread_by: Library::ALL.into(),
+            unread_by: groups_of(topic),
         };
         let work = &mut self.work[library as usize];
         work.sent += 1;
@@ -188,6 +205,16 @@ impl Ledger {
                     let value = value(producer, number);
                     self.read(library, member, (topic, partition), Read { offset, value })
                 }),
+            Event::Opening { member } => {
+                let work = &mut self.work[library as usize];
+                work.accepted_at_opening.insert(member, work.accepted);
+                Ok(())
+            }
+            Event::Accepted {
+                topic,
+                partition,
+                offset,
+            } => self.accept(library, (topic, partition), offset),
             Event::Left { member } => {
                 self.work[library as usize].left.insert(member);
                 Ok(())
@@ -224,6 +251,18 @@ impl Ledger {
         Ok(())
     }
 
+    fn accept(
+        &mut self,
+        library: Library,
+        (topic, partition): (&str, i32),
+        offset: u64,
+    ) -> Result<(), String> {
+        self.work[library as usize].accepted += 1;
+        let (key, number) = ((library, partition, offset), self.work(library).accepted);
+        self.topic(topic)?.acceptances.entry(key).or_insert(number);
+        Ok(())
+    }
+
     fn read(
         &mut self,
         library: Library,
@@ -233,13 +272,20 @@ impl Ledger {
     ) -> Result<(), String> {
         *self.work[library as usize].read.entry(member).or_default() += 1;
         if let Some(sent) = self.outstanding.get_mut(&read.value) {
-            sent.unread_by.remove(&library);
+            sent.unread_by.remove(&(library, Protocol::of(member)));
             if sent.is_acked && sent.unread_by.is_empty() {
                 self.outstanding.remove(&read.value);
             }
         }
-        let topic = self.topic(topic)?;
-        topic.record_read(library, member, partition, read)
+        let opened = self.work(library).accepted_at_opening.get(&member).copied();
+        let (state, offset) = (self.topic(topic)?, read.offset);
+        state.record_read(library, member, partition, read)?;
+        match (state.acceptances.get(&(library, partition, offset)), opened) {
+            (Some(accepted), Some(opened)) if *accepted <= opened => Err(format!(
+                "member {member} received {topic}-{partition} offset {offset}, whose acceptance was confirmed before its consumer was opened"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Call before a member joins.
@@ -291,9 +337,18 @@ impl Ledger {
         }
     }
 
-    pub(super) fn committed(&mut self, library: Library, topic: &str, partition: i32, offset: u64) {
+    pub(super) fn committed(
+        &mut self,
+        library: Library,
+        member: u32,
+        (topic, partition): (&str, i32),
+        offset: u64,
+    ) {
         if let Some(topic) = self.topics.get_mut(topic) {
-            let known = topic.commits.entry((library, partition)).or_default();
+            let known = topic
+                .commits
+                .entry((library, Protocol::of(member), partition))
+                .or_default();
             *known = offset.max(*known);
         }
     }
@@ -312,8 +367,10 @@ impl Ledger {
             && self.started.elapsed() >= at + patience
         {
             let missing = match sent.unread_by.first() {
-                Some(group) if sent.is_acked => {
-                    format!("was acknowledged, but the {group} group did not receive it")
+                Some((library, protocol)) if sent.is_acked => {
+                    format!(
+                        "was acknowledged, but the {protocol} group of {library} did not receive it"
+                    )
                 }
                 _ => "was not acknowledged".to_owned(),
             };
@@ -379,6 +436,7 @@ impl Topic {
             log_starts: BTreeMap::new(),
             positions: BTreeMap::new(),
             commits: BTreeMap::new(),
+            acceptances: BTreeMap::new(),
             resume_floors: BTreeMap::new(),
         }
     }
@@ -401,7 +459,9 @@ impl Topic {
     fn record_assignment(&mut self, library: Library, member: u32, partition: i32) {
         let key = (process(library, member), partition);
         self.positions.remove(&key);
-        let commit = self.commits.get(&(library, partition));
+        let commit = self
+            .commits
+            .get(&(library, Protocol::of(member), partition));
         self.resume_floors.insert(key, commit.copied().unwrap_or(0));
     }
 
@@ -414,7 +474,11 @@ impl Topic {
     ) -> Result<(), String> {
         let (process, offset) = (process(library, member), read.offset);
         let at = self.workload.at(PartitionId::new(partition));
-        let position = self.positions.insert((process, partition), offset + 1);
+        let position = match Protocol::of(member) {
+            // Its records come in any order.
+            Protocol::Share => None,
+            _ => self.positions.insert((process, partition), offset + 1),
+        };
         let commit = self.resume_floors.remove(&(process, partition));
         let result = match commit.filter(|commit| offset < *commit) {
             Some(commit) => Err(format!(
@@ -439,6 +503,16 @@ impl Topic {
         recorder.ended(process, recorder.stamp(), Outcome::Ok, poll);
         result
     }
+}
+
+/// The groups that subscribe to a topic.
+fn groups_of(topic: &str) -> BTreeSet<(Library, Protocol)> {
+    let of_library = |library| {
+        members::of(library)
+            .filter(|member| members::subscription(*member).contains(&topic))
+            .map(move |member| (library, Protocol::of(member)))
+    };
+    Library::ALL.into_iter().flat_map(of_library).collect()
 }
 
 /// A random partition of a random topic.

@@ -62,6 +62,9 @@ pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
         let acked: u64 = work.acked.values().sum();
         let read: u64 = work.read.values().sum();
         let _ = write!(text, "\n{library}: {acked} acknowledged, {read} read");
+        if work.accepted > 0 {
+            let _ = write!(text, ", {} accepted in the share group", work.accepted);
+        }
         if work.deadlocks > 0 {
             let _ = write!(text, ", {} deadlocked consumers replaced", work.deadlocks);
         }

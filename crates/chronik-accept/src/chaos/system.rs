@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use chronik_client::{NewTopic, OffsetSpec, Stop};
+use chronik_client::{ConfigChange, ConfigTarget, NewTopic, OffsetSpec, Stop};
 use chronik_testkit::{Addresses, Cluster, Signal};
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use chronik_verify::Reader;
@@ -16,6 +16,7 @@ use chronik_verify::history::{Operation, Outcome};
 use super::Options;
 use super::client::{Client, Library};
 use super::ledger::{Ledger, PARTITIONS, RECREATED, STEADY, SharedLedger, TOPICS, TRIMMED};
+use super::members::{self, COMMITTING_MEMBERS, SHARE_MEMBERS, group};
 use crate::Failure;
 use crate::cluster::View;
 use crate::load::{connect, in_time};
@@ -25,11 +26,6 @@ pub(super) const NODES: [usize; 3] = [1, 2, 3];
 
 /// The directory of the data directories, below the run's own.
 pub(super) const DATA: &str = "data";
-
-/// Each library has a group of two members for the topics that stay, and one for the other.
-pub(super) const STEADY_MEMBERS: [u32; 2] = [1, 2];
-pub(super) const RECREATED_MEMBER: u32 = 3;
-const MEMBERS: [u32; 3] = [STEADY_MEMBERS[0], STEADY_MEMBERS[1], RECREATED_MEMBER];
 
 /// The process that reads a topic back, in the history.
 const FINAL_READER: u32 = 1;
@@ -41,7 +37,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// All settings of the nodes that are not defaults.
+/// The settings of the nodes in both kinds of run.
 pub(super) const SETTINGS: [(&str, &str); 5] = [
     // Otherwise a producer would create the deleted topic again.
     ("auto.create.topics.enable", "false"),
@@ -50,6 +46,21 @@ pub(super) const SETTINGS: [(&str, &str); 5] = [
     ("log.segment.bytes", "1048576"),
     ("chronik.journal.file.bytes", "8388608"),
     ("chronik.checkpoint.max.bytes", "8388608"),
+];
+
+/// Members learn of assignments promptly, and the share consumers that faults keep from closing
+/// cleanly do not hold their partitions and records for long.
+const GROUP_SETTINGS: [(&str, &str); 9] = [
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.session.timeout.ms", "10000"),
+    ("group.share.session.timeout.ms", "10000"),
+    ("group.share.min.record.lock.duration.ms", "10000"),
+    ("group.share.record.lock.duration.ms", "10000"),
+    // A record whose every delivery is lost would be archived unread.
+    ("group.share.delivery.count.limit", "10"),
 ];
 
 /// The running processes.
@@ -72,7 +83,7 @@ impl System {
         for id in NODES {
             let launcher = nodes.launcher_mut(id).supervised().timeout(NODE_TIMEOUT);
             launcher.log_file(options.work.join(format!("node-{id}.log")));
-            for (name, value) in SETTINGS {
+            for (name, value) in SETTINGS.into_iter().chain(GROUP_SETTINGS) {
                 launcher.setting(name, value);
             }
         }
@@ -92,11 +103,20 @@ impl System {
             system.create_topic(topic).await?;
         }
         for library in Library::ALL {
+            let share_group = ConfigTarget::Group(group(library, SHARE_MEMBERS[0]));
+            let from_start = [ConfigChange::Set(
+                "share.auto.offset.reset".to_owned(),
+                "earliest".to_owned(),
+            )];
+            system
+                .admin
+                .alter_configs(&share_group, &from_start)
+                .await?;
             let client = Client::start(library, options, &bootstrap, &system.ledger, seed)?;
+            for member in members::of(library) {
+                client.command(members::start_command(library, member));
+            }
             system.clients.push(client);
-        }
-        for member in MEMBERS {
-            system.join(member);
         }
         Ok(system)
     }
@@ -156,11 +176,9 @@ impl System {
 
     /// Starts this member in every library.
     pub(super) fn join(&self, member: u32) {
-        let topics = subscription(member).join(" ");
         for client in &self.clients {
             self.ledger.lock().joining(client.library, member);
-            let group = group(client.library, member);
-            client.command(format!("join {member} {group} {topics}"));
+            client.command(members::start_command(client.library, member));
         }
     }
 
@@ -229,7 +247,8 @@ impl System {
     /// Waits until every member has received a record.
     pub(super) async fn wait_for_every_client(&mut self) -> Result<(), Failure> {
         for library in Library::ALL {
-            let all_read = |ledger: &Ledger| ledger.work(library).read.len() == MEMBERS.len();
+            let all_read =
+                |ledger: &Ledger| ledger.work(library).read.len() == members::of(library).count();
             let what = format!("every member of {library} to receive a record");
             self.wait_for_ledger(&what, all_read).await?;
         }
@@ -310,13 +329,13 @@ impl System {
 
     /// Notes the committed offsets, below which no member may resume from now on.
     pub(super) async fn sample_commits(&self) -> Result<(), Failure> {
-        for library in Library::ALL {
-            let group = group(library, STEADY_MEMBERS[0]);
+        for (library, member) in committing_members() {
+            let group = group(library, member);
             let offsets = self.admin.group_offsets(&group).await?;
             let mut ledger = self.ledger.lock();
             for ((topic, partition), offset) in offsets {
                 let offset = offset.get().unsigned_abs();
-                ledger.committed(library, &topic, partition.get(), offset);
+                ledger.committed(library, member, (&topic, partition.get()), offset);
             }
         }
         Ok(())
@@ -329,8 +348,8 @@ impl System {
         self.read_back(TRIMMED).await?;
         self.read_back(RECREATED).await?;
         let ranges = self.read_back(STEADY).await?;
-        for library in Library::ALL {
-            let group = group(library, STEADY_MEMBERS[0]);
+        for (library, member) in committing_members() {
+            let group = group(library, member);
             let has_committed = async |system: &Self| {
                 let offsets = system.admin.group_offsets(&group).await?;
                 Ok(ranges.iter().all(|(id, range)| {
@@ -383,14 +402,8 @@ impl System {
     }
 }
 
-/// The group of a library's member.
-pub(super) fn group(library: Library, member: u32) -> String {
-    format!("{library}-{}", subscription(member)[0])
-}
-
-fn subscription(member: u32) -> &'static [&'static str] {
-    match member {
-        RECREATED_MEMBER => &[RECREATED],
-        _ => &[STEADY, TRIMMED],
-    }
+/// A member of each group that commits offsets of the topics that stay, in every library.
+fn committing_members() -> impl Iterator<Item = (Library, u32)> {
+    let of_library = |library| COMMITTING_MEMBERS.map(|member| (library, member));
+    Library::ALL.into_iter().flat_map(of_library)
 }

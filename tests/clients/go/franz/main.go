@@ -12,6 +12,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -38,7 +39,15 @@ func main() {
 		case "join":
 			ctx, cancel := context.WithCancel(context.Background())
 			leave[words[1]] = cancel
-			go consume(ctx, words[1], words[2], words[3:])
+			go consume(ctx, words[1], words[2], words[3], words[4:])
+		case "share":
+			lifetime, err := time.ParseDuration(words[2] + "s")
+			check(err)
+			go func() {
+				for {
+					share(words[1], lifetime, words[3], words[4:])
+				}
+			}()
 		case "leave":
 			leave[words[1]]()
 		case "recreated":
@@ -75,8 +84,8 @@ func send(producer *kgo.Client, id, topic, partition, value string) {
 	})
 }
 
-func consume(ctx context.Context, member, group string, topics []string) {
-	client := connect("member "+member,
+func consume(ctx context.Context, member, protocol, group string, topics []string) {
+	options := []kgo.Opt{
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topics...),
 		// Keeps the events in order: the records of a poll are reported before the next assignment.
@@ -87,23 +96,57 @@ func consume(ctx context.Context, member, group string, topics []string) {
 					fmt.Println("assigned", member, topic, partition)
 				}
 			}
-		}))
+		}),
+	}
+	if protocol == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	client := connect("member "+member, options...)
 	for ctx.Err() == nil {
-		fetches := client.PollFetches(ctx)
-		fetches.EachError(func(topic string, partition int32, err error) {
-			err = fmt.Errorf("member %s, %s-%d: %w", member, topic, partition, err)
-			if isFatal(err) {
-				fail(err)
-			}
-			fmt.Fprintln(os.Stderr, err)
-		})
-		fetches.EachRecord(func(r *kgo.Record) {
-			fmt.Println("read", member, r.Topic, r.Partition, r.Offset, base64.StdEncoding.EncodeToString(r.Value))
-		})
+		report(member, client.PollFetches(ctx))
 		client.AllowRebalance()
 	}
 	client.Close()
 	fmt.Println("left", member)
+}
+
+func share(member string, lifetime time.Duration, group string, topics []string) {
+	fmt.Println("opening", member)
+	var hasFailed atomic.Bool
+	client := connect("member "+member,
+		kgo.ShareGroup(group),
+		kgo.ConsumeTopics(topics...),
+		// An acknowledgement waits for the fetch that is in flight.
+		kgo.FetchMaxWait(500*time.Millisecond),
+		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
+			if !results.Ok() {
+				hasFailed.Store(true)
+			}
+		}))
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), lifetime)
+	defer cancel()
+	for ctx.Err() == nil {
+		fetches := client.PollFetches(ctx)
+		report(member, fetches)
+		fetches.EachRecord(func(r *kgo.Record) { r.Ack(kgo.AckAccept) })
+		if client.FlushAcks(ctx) == nil && !hasFailed.Swap(false) {
+			fetches.EachRecord(func(r *kgo.Record) { fmt.Println("accepted", r.Topic, r.Partition, r.Offset) })
+		}
+	}
+}
+
+func report(member string, fetches kgo.Fetches) {
+	fetches.EachError(func(topic string, partition int32, err error) {
+		err = fmt.Errorf("member %s, %s-%d: %w", member, topic, partition, err)
+		if isFatal(err) {
+			fail(err)
+		}
+		fmt.Fprintln(os.Stderr, err)
+	})
+	fetches.EachRecord(func(r *kgo.Record) {
+		fmt.Println("read", member, r.Topic, r.Partition, r.Offset, base64.StdEncoding.EncodeToString(r.Value))
+	})
 }
 
 // isFatal reports whether a poll's error means lost records, or a broker error that a retry cannot fix.

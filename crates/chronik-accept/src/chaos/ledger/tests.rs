@@ -1,6 +1,7 @@
 //! The ledger accepts what a correct cluster gives its clients, and reports each kind of fault.
 
 use super::*;
+use crate::chaos::members::{CONSUMER_MEMBERS, SHARE_MEMBERS};
 
 type Record = (Value, Vec<u8>);
 
@@ -18,8 +19,12 @@ fn written() -> (Ledger, Vec<Record>) {
 }
 
 fn read(ledger: &mut Ledger, library: Library, offset: u64, record: &Record) {
+    read_as(ledger, library, 1, offset, record);
+}
+
+fn read_as(ledger: &mut Ledger, library: Library, member: u32, offset: u64, record: &Record) {
     let event = Event::Read {
-        member: 1,
+        member,
         topic: STEADY,
         partition: 0,
         offset,
@@ -31,7 +36,10 @@ fn read(ledger: &mut Ledger, library: Library, offset: u64, record: &Record) {
 fn read_all(ledger: &mut Ledger, libraries: &[Library], records: &[Record]) {
     for library in libraries {
         for (offset, record) in (0..).zip(records) {
-            read(ledger, *library, offset, record);
+            let members = [1, CONSUMER_MEMBERS[0], SHARE_MEMBERS[0]];
+            for member in members::of(*library).filter(|member| members.contains(member)) {
+                read_as(ledger, *library, member, offset, record);
+            }
         }
     }
 }
@@ -65,7 +73,7 @@ fn a_member_may_read_again_from_its_commit_after_an_assignment_and_skip_deleted_
     assert!(!ledger.is_drained(STEADY));
     read_all(&mut ledger, &Library::ALL, &records);
     assert!(ledger.is_drained(STEADY));
-    ledger.committed(Library::Java, STEADY, 0, 0);
+    ledger.committed(Library::Java, 1, (STEADY, 0), 0);
     assign(&mut ledger);
     read(&mut ledger, Library::Java, 0, &records[0]);
     ledger.deleting_records(STEADY, 0, 2);
@@ -78,7 +86,47 @@ fn a_record_that_is_withheld_from_one_group_is_reported() {
     let (mut ledger, records) = written();
     read_all(&mut ledger, &Library::ALL[..2], &records);
     read_all(&mut ledger, &[Library::FranzGo], &records[..2]);
-    assert_first(ledger, "but the franz-go group did not receive it");
+    assert_first(
+        ledger,
+        "but the classic group of franz-go did not receive it",
+    );
+}
+
+#[test]
+fn a_record_that_is_withheld_from_a_share_group_is_reported() {
+    let (mut ledger, records) = written();
+    read_all(&mut ledger, &Library::ALL[..2], &records);
+    for (offset, record) in (0..).zip(&records) {
+        for member in [1, CONSUMER_MEMBERS[0]] {
+            read_as(&mut ledger, Library::FranzGo, member, offset, record);
+        }
+    }
+    assert_first(ledger, "but the share group of franz-go did not receive it");
+}
+
+#[test]
+fn an_accepted_record_is_reported_only_in_a_share_consumer_that_was_opened_later() {
+    let member = SHARE_MEMBERS[0];
+    for is_opened_later in [false, true] {
+        let (mut ledger, records) = written();
+        ledger.handle(Library::Java, Event::Opening { member });
+        read_all(&mut ledger, &Library::ALL, &records);
+        let accepted = Event::Accepted {
+            topic: STEADY,
+            partition: 0,
+            offset: 1,
+        };
+        ledger.handle(Library::Java, accepted);
+        if is_opened_later {
+            ledger.handle(Library::Java, Event::Opening { member });
+        }
+        read_as(&mut ledger, Library::Java, member, 0, &records[0]);
+        read_as(&mut ledger, Library::Java, member, 1, &records[1]);
+        match is_opened_later {
+            true => assert_first(ledger, "offset 1, whose acceptance was confirmed"),
+            false => assert_eq!(anomalies(ledger), [""; 0]),
+        }
+    }
 }
 
 #[test]
@@ -94,7 +142,7 @@ fn a_member_that_goes_back_without_an_assignment_or_below_its_commit_is_reported
     for (is_assigned, expected) in [(false, "poll went back"), (true, "had committed 2")] {
         let (mut ledger, records) = written();
         read_all(&mut ledger, &Library::ALL, &records);
-        ledger.committed(Library::Java, STEADY, 0, 2);
+        ledger.committed(Library::Java, 1, (STEADY, 0), 2);
         if is_assigned {
             assign(&mut ledger);
         }
@@ -107,7 +155,7 @@ fn a_member_that_goes_back_without_an_assignment_or_below_its_commit_is_reported
 fn a_commit_that_overtakes_the_report_of_its_records_is_accepted() {
     let (mut ledger, records) = written();
     assign(&mut ledger);
-    ledger.committed(Library::Java, STEADY, 0, 3);
+    ledger.committed(Library::Java, 1, (STEADY, 0), 3);
     read_all(&mut ledger, &Library::ALL, &records);
     assert_eq!(anomalies(ledger), [""; 0]);
 }
@@ -120,7 +168,10 @@ fn a_deadlocked_consumer_is_counted_and_its_group_must_still_receive_every_recor
     assert_eq!(ledger.work(Library::Librdkafka).deadlocks, 1);
     assert!(ledger.check_progress(Duration::from_secs(3600)).is_ok());
     assert!(ledger.backlog_age() > Duration::ZERO);
-    assert_first(ledger, "but the librdkafka group did not receive it");
+    assert_first(
+        ledger,
+        "but the classic group of librdkafka did not receive it",
+    );
 }
 
 #[test]

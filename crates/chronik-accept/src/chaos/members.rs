@@ -1,0 +1,81 @@
+//! The group members that each client library runs, by their numbers, and their groups.
+
+use std::fmt;
+
+use super::client::Library;
+use super::ledger::{RECREATED, STEADY, TRIMMED};
+
+/// A classic group for the topics that stay.
+pub(super) const STEADY_MEMBERS: [u32; 2] = [1, 2];
+/// A classic group for the other topic.
+pub(super) const RECREATED_MEMBER: u32 = 3;
+/// A group of the consumer protocol for the topics that stay.
+pub(super) const CONSUMER_MEMBERS: [u32; 2] = [4, 5];
+/// A share group for the topics that stay.
+pub(super) const SHARE_MEMBERS: [u32; 2] = [6, 7];
+/// A member of each group that commits offsets of the topics that stay.
+pub(super) const COMMITTING_MEMBERS: [u32; 2] = [STEADY_MEMBERS[0], CONSUMER_MEMBERS[0]];
+
+/// How long each share member uses a consumer before it opens a new one. The first outlasts faults.
+/// The second often has a consumer whose fetches are known to begin after the latest acceptances.
+const SHARE_CONSUMER_SECONDS: [u32; 2] = [60, 3];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Protocol {
+    Classic,
+    Consumer,
+    Share,
+}
+
+impl Protocol {
+    pub(super) fn of(member: u32) -> Self {
+        if SHARE_MEMBERS.contains(&member) {
+            Self::Share
+        } else if CONSUMER_MEMBERS.contains(&member) {
+            Self::Consumer
+        } else {
+            Self::Classic
+        }
+    }
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        })
+    }
+}
+
+/// The members of a library. librdkafka's share consumer is a preview, and is left out.
+pub(super) fn of(library: Library) -> impl Iterator<Item = u32> {
+    let all = STEADY_MEMBERS[0]..=SHARE_MEMBERS[1];
+    all.filter(move |member| library != Library::Librdkafka || !SHARE_MEMBERS.contains(member))
+}
+
+/// The group of a library's member.
+pub(super) fn group(library: Library, member: u32) -> String {
+    let (protocol, topic) = (Protocol::of(member), subscription(member)[0]);
+    format!("{library}-{protocol}-{topic}")
+}
+
+pub(super) fn subscription(member: u32) -> &'static [&'static str] {
+    match member {
+        RECREATED_MEMBER => &[RECREATED],
+        _ => &[STEADY, TRIMMED],
+    }
+}
+
+/// The command that starts a member; see `client.rs`.
+pub(super) fn start_command(library: Library, member: u32) -> String {
+    let (group, topics) = (group(library, member), subscription(member).join(" "));
+    match SHARE_MEMBERS.iter().position(|share| *share == member) {
+        Some(index) => {
+            let seconds = SHARE_CONSUMER_SECONDS[index];
+            format!("share {member} {seconds} {group} {topics}")
+        }
+        None => format!("join {member} {} {group} {topics}", Protocol::of(member)),
+    }
+}
