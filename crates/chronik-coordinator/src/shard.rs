@@ -575,6 +575,8 @@ impl GroupShard {
             }
             Step::Expire { group } => {
                 if appended.is_err() && self.groups.contains_key(&group) {
+                    // A check that was to continue at once would repeat the failing append.
+                    self.shared.disarm(&group, Kind::Expiry);
                     self.shared.schedule_retention_check(&group, now);
                 }
             }

@@ -193,9 +193,8 @@ impl ShareGroup {
     pub(crate) fn reset(&self, sh: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self.states.get(&partition).map(|it| it.snapshot.owner);
         // The leader epoch stays, so that a replaced leader cannot become the owner.
-        let owner = stored.map_or(ShareOwner::first(now.wall), |it| {
-            it.successor(it.leader_epoch)
-        });
+        let owner = stored.map(|it| it.successor(it.leader_epoch));
+        let owner = owner.unwrap_or_else(|| ShareOwner::first(now.wall));
         self.store(sh, now, partition, ShareSnapshot::at(owner, start));
     }
 

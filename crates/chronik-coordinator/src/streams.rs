@@ -51,7 +51,7 @@ pub(crate) struct StreamsGroup {
     layout: Option<(u64, Arc<Layout>)>,
     /// The end of `streams.initial.rebalance.delay.ms`.
     assigns_from: Instant,
-    /// The member that requested the application's shutdown, until the group is empty.
+    /// The member that requested the application's shutdown, until all members have stopped.
     shutdown_by: Option<Str>,
     /// Whether its events tell of a rebalance that has not ended.
     is_rebalancing: bool,
@@ -214,7 +214,7 @@ impl StreamsGroup {
             self.shutdown_by
                 .get_or_insert_with(|| beat.member().detached());
         }
-        if self.state.members.is_empty() {
+        if (self.state.members.keys()).all(|id| self.state.is_stopped(id)) {
             self.shutdown_by = None;
         }
         self.log_events(sh, now, outcome);

@@ -53,9 +53,12 @@ fn divide(input: &Input<'_>, all: &[Partition], members: &[usize], assigned: &mu
     for (partition, mut free) in free {
         // A slot stays free only if every member below its quota has the partition already.
         for _ in 0..below_quota.len() {
-            let Some((index, quota)) = below_quota.pop_front_if(|_| free > 0) else {
+            if free == 0 {
                 break;
-            };
+            }
+            let (index, quota) = below_quota
+                .pop_front()
+                .expect("each round takes one of them");
             free -= usize::from(assigned[index].insert(partition));
             if assigned[index].len() < quota {
                 below_quota.push_back((index, quota));

@@ -60,12 +60,8 @@ impl GroupShard {
                     let message = "The coordinator's memory for groups is used up.";
                     return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
                 }
-                reset(
-                    group.unwrap_or(&ShareGroup::new(&id, Events::default())),
-                    sh,
-                    now,
-                    &offsets,
-                )
+                let new = ShareGroup::new(&id, Events::default());
+                reset(group.unwrap_or(&new), sh, now, &offsets)
             })),
             ShareRequest::Delete(mut topics) => {
                 topics.sort_unstable();

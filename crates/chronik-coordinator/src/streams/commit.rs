@@ -37,8 +37,12 @@ impl StreamsGroup {
                     subtopology,
                     partition,
                 });
-                let held =
-                    task.and_then(|it| current.assigned.get(&it).or(current.revoking.get(&it)));
+                let held = task.and_then(|it| {
+                    current
+                        .assigned
+                        .get(&it)
+                        .or_else(|| current.revoking.get(&it))
+                });
                 held.is_some_and(|(role, since)| *role == Role::Active && *since <= epoch)
             })
         };

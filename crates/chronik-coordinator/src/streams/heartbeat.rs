@@ -9,7 +9,7 @@ use chronik_types::{CollectBTree, ErrorCode};
 use super::layout::{Layout, Problem};
 use super::reconcile::Position;
 use super::request::StreamsHeartbeat;
-use super::state::{Change, Current, Member, STATIC_LEAVE_EPOCH, TargetEpoch, Topology};
+use super::state::{Change, Current, Member, STATIC_LEAVE_EPOCH, TargetEpoch, Tasks, Topology};
 use super::{Outcome, StreamsGroup};
 use crate::Now;
 use crate::classic::member::truncated;
@@ -72,7 +72,8 @@ impl StreamsGroup {
         if let Some(Problem::Invalid(message)) = &layout.problem {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
-        let topology = beat.topology.as_ref().filter(|_| !changes.is_empty());
+        let has_new_topology = !changes.is_empty();
+        let topology = beat.topology.as_ref().filter(|_| has_new_topology);
         let topology = topology
             .or(self.state.topology.as_ref())
             .map(|it| it.value.epoch);
@@ -80,28 +81,31 @@ impl StreamsGroup {
         let member = beat.declared(before);
         note_change(id, before, &member, outcome);
         outcome.is_first = self.state.members.is_empty();
-        let stored = self.state.current(&old);
-        let released = (old != *id || stored.epoch < 0).then(|| stored.released(0));
-        let current = released.as_ref().unwrap_or(stored);
-        // A request of the previous epoch may be a late duplicate, whose owned tasks are outdated.
-        let has_missed_response = !beat.is_join() && check_epoch(current, beat)?;
-        let position = Position {
-            id: &old,
-            process: &member.process_id,
-            current,
-            owned: beat.owned.as_ref(),
+        let (next, target) = match has_new_topology {
+            true => {
+                changes.extend(self.tasks_dropped_by_others(&old));
+                let epoch = self.state.assignment_epoch();
+                (
+                    Some(Current {
+                        epoch,
+                        ..Current::default()
+                    }),
+                    &Tasks::new(),
+                )
+            }
+            false => (
+                self.next_current(beat, &old, &member)?,
+                self.state.target(&old),
+            ),
         };
-        let next = (!has_missed_response).then(|| self.state.reconcile(&position));
-        let next = next.flatten().or(released);
         if old != *id {
             changes.extend(self.member_tombstones(&old));
-            changes.push(Change::Target(
-                id.clone(),
-                Some(self.state.target(&old).clone()),
-            ));
             outcome
                 .events
                 .push(format!("static member {old} replaced by {id}"));
+        }
+        if target != self.state.target(id) {
+            changes.push(Change::Target(id.clone(), Some(target.clone())));
         }
         if self.state.members.get(id) != Some(&member) {
             changes.push(Change::Member(id.clone(), Some(Box::new(member))));
@@ -119,6 +123,46 @@ impl StreamsGroup {
         Ok(())
     }
 
+    /// The member's next assignment, if it changes. `old` is the id under which it is stored.
+    fn next_current(
+        &self,
+        beat: &StreamsHeartbeat,
+        old: &Str,
+        member: &Member,
+    ) -> Result<Option<Current>, Refusal> {
+        let (before, stored) = (self.state.members.get(old), self.state.current(old));
+        let has_moved = before.is_some_and(|it| it.process_id != member.process_id);
+        let released = match beat.is_join() && has_moved {
+            // Other members of its new process may have its tasks, so it takes only those that are free.
+            true => Some(Current::default()),
+            false => (old != beat.member() || stored.epoch < 0).then(|| stored.released(0)),
+        };
+        let current = released.as_ref().unwrap_or(stored);
+        // A request of the previous epoch may be a late duplicate, whose owned tasks are outdated.
+        if !beat.is_join() && check_epoch(current, beat)? {
+            return Ok(None);
+        }
+        let position = Position {
+            id: old,
+            process: &member.process_id,
+            current,
+            owned: beat.owned.as_ref(),
+        };
+        Ok(self.state.reconcile(&position).or(released))
+    }
+
+    /// Takes all tasks from the stopped static members, because a new topology may not have them.
+    fn tasks_dropped_by_others(&self, joining: &Str) -> impl Iterator<Item = Change> {
+        let others = self.state.members.keys().filter(move |id| *id != joining);
+        others.flat_map(|id| {
+            let current = Current::default().released(STATIC_LEAVE_EPOCH);
+            [
+                Change::Target(id.clone(), Some(Tasks::new())),
+                Change::Current(id.clone(), Some(current)),
+            ]
+        })
+    }
+
     /// Returns the id of the member whose place the joining member takes, or else its own.
     fn admit(&self, sh: &Shared, beat: &StreamsHeartbeat) -> Result<Str, Refusal> {
         let (id, instance) = (beat.member(), &beat.request.instance_id);
@@ -127,9 +171,7 @@ impl StreamsGroup {
         let is_known = self.state.members.contains_key(id);
         let max = sh.settings.streams_group_size_max;
         match previous.map(|(old, _)| old).filter(|old| *old != id) {
-            Some(old) if self.state.current(old).epoch == STATIC_LEAVE_EPOCH && !is_known => {
-                Ok(old.clone())
-            }
+            Some(old) if self.state.is_stopped(old) && !is_known => Ok(old.clone()),
             Some(old) => {
                 let message = format!(
                     "Static member {id} cannot join the group because its instance id is owned by {old} member."
@@ -155,7 +197,7 @@ impl StreamsGroup {
         let (Some(new), Some(stored)) = (&beat.topology, &self.state.topology) else {
             return Ok(beat.topology.as_ref());
         };
-        let is_stopped = |id: &Str| id == old || self.state.current(id).epoch == STATIC_LEAVE_EPOCH;
+        let is_stopped = |id: &Str| id == old || self.state.is_stopped(id);
         if new.value == stored.value {
             Ok(None)
         } else if self.state.members.keys().all(is_stopped) {

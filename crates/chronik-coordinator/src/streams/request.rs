@@ -81,10 +81,13 @@ impl StreamsHeartbeat {
     pub(super) fn declared(&self, before: Option<&Member>) -> Member {
         let request = &self.request;
         // A join is complete, so a restarted instance inherits nothing.
-        let mut member = before
-            .filter(|_| !self.is_join())
-            .cloned()
-            .unwrap_or_default();
+        let before = before.filter(|_| !self.is_join()).cloned();
+        let mut member = before.unwrap_or_else(|| Member {
+            // The schema's default for these is the empty string.
+            instance_id: None,
+            rack_id: None,
+            ..Member::default()
+        });
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.clone().or(member.rack_id);
         member.client_id = self.client.id.clone();

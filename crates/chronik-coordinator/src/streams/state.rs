@@ -300,6 +300,11 @@ impl State {
         self.currents.get(id).unwrap_or(&NO_ASSIGNMENT)
     }
 
+    /// Whether it is a static member that has left and may come back.
+    pub(super) fn is_stopped(&self, id: &Str) -> bool {
+        self.current(id).epoch == STATIC_LEAVE_EPOCH
+    }
+
     pub(super) fn target(&self, id: &Str) -> &Tasks {
         self.targets.get(id).unwrap_or(&NO_TARGET)
     }

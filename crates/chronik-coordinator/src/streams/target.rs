@@ -98,7 +98,10 @@ impl StreamsGroup {
         if next.is_some() {
             self.write(sh, &Change::GroupEpoch(next));
         }
-        let (epoch, at) = (next.map_or(self.state.epoch(), |it| it.epoch), now.wall);
+        let (epoch, at) = (
+            next.map_or_else(|| self.state.epoch(), |it| it.epoch),
+            now.wall,
+        );
         self.write(sh, &Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
     }
 }

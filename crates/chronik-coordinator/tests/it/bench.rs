@@ -19,6 +19,7 @@ use chronik_types::{
     ErrorCode, Instant, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp,
     TransactionMarker, TransactionResult, TransactionVersion, Uuid,
 };
+use proptest::test_runner::Config as ProptestConfig;
 
 /// The wall clock's start, so that it differs from the monotonic one.
 const WALL_START: i64 = 1_700_000_000_000;
@@ -47,6 +48,15 @@ pub(crate) struct Bench {
 
 pub(crate) fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap()
+}
+
+/// `PROPTEST_CASES` overrides the number of cases.
+pub(crate) fn cases(cases: u32) -> ProptestConfig {
+    ProptestConfig {
+        cases: std::env::var("PROPTEST_CASES").map_or(cases, |cases| cases.parse().unwrap()),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 pub(crate) fn seconds(seconds: u64) -> Duration {
@@ -268,6 +278,53 @@ impl Bench {
         }
         kept.reverse();
         kept
+    }
+
+    /// Restarts from the compacted log, which then replaces the log. It must have no transactions.
+    pub(crate) fn restart_compacted(&mut self) {
+        assert!(self.kinds.is_empty());
+        let kept = self.compacted().into_iter();
+        self.log = kept.map(|index| self.log[index].clone()).collect();
+        self.restart();
+    }
+
+    /// One record per line: key and value in hexadecimal, or `-` for a tombstone.
+    pub(crate) fn log_as_hex(&self) -> String {
+        let hex =
+            |bytes: &Bytes| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
+        let lines = self.log.iter().map(|record| {
+            let value = record.value.as_ref().map_or_else(|| "-".to_owned(), hex);
+            format!("{} {value}\n", hex(&record.key))
+        });
+        lines.collect()
+    }
+
+    /// Restarts with the records of [`Self::log_as_hex`].
+    pub(crate) fn load_hex(mut self, sample: &str) -> Self {
+        let bytes = |hex: &str| -> Bytes {
+            let starts = (0..hex.len()).step_by(2);
+            starts
+                .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+                .collect()
+        };
+        for (key, value) in sample.lines().filter_map(|line| line.split_once(' ')) {
+            let (key, value) = (bytes(key), (value != "-").then(|| bytes(value)));
+            self.log.push(Record { key, value });
+        }
+        self.restart();
+        self
+    }
+
+    pub(crate) fn call(&mut self, request: Request) -> Reply {
+        let ticket = self.ask(request);
+        self.reply(ticket)
+    }
+
+    pub(crate) fn delete_group(&mut self) -> ErrorCode {
+        match self.call(Request::DeleteGroups(vec!["g".into()])) {
+            Reply::DeleteGroups(results) => error(results[0].error_code),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn restart_with(&mut self, settings: Settings) {

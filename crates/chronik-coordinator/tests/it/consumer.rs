@@ -65,7 +65,7 @@ impl ClusterMetadata for Cluster {
     }
 }
 
-fn topic_id(index: usize) -> TopicId {
+pub(crate) fn topic_id(index: usize) -> TopicId {
     TopicId::new(Uuid::from_bytes([u8::try_from(index + 1).unwrap(); 16]))
 }
 
@@ -74,7 +74,7 @@ fn topic_index(id: Uuid) -> usize {
 }
 
 /// A shard in a cluster whose topic `orders` has four partitions, and which assigns without delay.
-fn start(settings: Settings) -> Bench {
+pub(crate) fn start(settings: Settings) -> Bench {
     let mut bench = Bench::with(settings);
     bench.set_cluster([4, 0, 0], Duration::ZERO);
     bench
@@ -85,7 +85,7 @@ fn orders(indexes: &[i32]) -> Partitions {
 }
 
 /// The first heartbeat of a member of `g` that subscribes to `orders`.
-fn join(member: &str) -> Beat {
+pub(crate) fn join(member: &str) -> Beat {
     Beat {
         rebalance_timeout_ms: 20_000,
         subscribed_topic_names: Some(vec![TOPICS[0].into()]),
@@ -133,7 +133,7 @@ fn from_wire(beat: Beat) -> Result<ConsumerHeartbeat, Response> {
 }
 
 impl Bench {
-    fn set_cluster(&mut self, partitions: [usize; 3], assignment_interval: Duration) {
+    pub(crate) fn set_cluster(&mut self, partitions: [usize; 3], assignment_interval: Duration) {
         let version = self.cluster.as_ref().map_or(0, |it| it.version()) + 1;
         let cluster = Arc::new(Cluster {
             version,
@@ -142,11 +142,6 @@ impl Bench {
         });
         self.cluster = Some(cluster.clone());
         self.shard.metadata_changed(self.now(), cluster);
-    }
-
-    fn call(&mut self, request: Request) -> Reply {
-        let ticket = self.ask(request);
-        self.reply(ticket)
     }
 
     fn send_beat(&mut self, beat: Beat) -> Response {
@@ -161,7 +156,7 @@ impl Bench {
     }
 
     /// The response to a heartbeat as text: the error, or the epoch with the partition numbers.
-    fn beat(&mut self, beat: Beat) -> String {
+    pub(crate) fn beat(&mut self, beat: Beat) -> String {
         summary(&self.send_beat(beat))
     }
 
@@ -183,7 +178,7 @@ impl Bench {
     }
 }
 
-fn summary(response: &Response) -> String {
+pub(crate) fn summary(response: &Response) -> String {
     if response.error_code != 0 {
         return error(response.error_code).name().to_owned();
     }

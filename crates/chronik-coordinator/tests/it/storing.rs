@@ -369,7 +369,8 @@ fn records_that_cannot_be_read_are_said_and_passed_over() {
     assert_eq!(error, expected);
     let error = replay(Some(group), Some(b"\0\x03\0")).unwrap_err();
     assert!(matches!(error, ReplayError::Malformed(_)), "{error}");
-    for other in 3..=23 {
+    // Types that Kafka has retired, and its record of the state that a share coordinator stores.
+    for other in [9, 15, 18] {
         let key: &'static [u8] = vec![0, other].leak();
         assert_eq!(replay(Some(key), Some(b"\0\0")), Ok(()), "{other}");
     }

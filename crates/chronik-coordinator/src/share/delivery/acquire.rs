@@ -50,7 +50,7 @@ impl Delivery {
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
         let mut runs = self.runs.iter();
         let available = runs.find(|(_, run)| run.state == State::Available);
-        let end = (self.end() - self.start < settings.locks_max).then(|| self.end());
+        let end = (self.end().saturating_sub(self.start) < settings.locks_max).then(|| self.end());
         available.map(|(first, _)| *first).or(end).map(Offset::new)
     }
 
@@ -64,10 +64,10 @@ impl Delivery {
         now: Instant,
         settings: &DeliverySettings,
     ) -> Vec<Acquired> {
-        assert!(
-            from.get() <= self.end(),
-            "records before {from} were not read"
-        );
+        // A state that was reloaded during the read may end before `from`.
+        if limit.records <= 0 || from.get() > self.end() {
+            return Vec::new();
+        }
         let mut taking = Taking {
             member,
             until: now + settings.lock_duration,

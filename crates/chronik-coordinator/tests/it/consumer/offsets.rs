@@ -28,7 +28,15 @@ fn an_older_epoch_commits_only_partitions_held_since_then() {
         (5, 0, false),
     ] {
         let commit = commit_of("a", epoch, partition);
-        let codes = (bench.commit(commit.clone()), bench.commit_in(1, commit));
+        let old_version = OffsetCommit {
+            tells_group_not_found: false,
+            ..commit.clone()
+        };
+        let codes = (
+            bench.commit(commit.clone()),
+            bench.commit_in(1, old_version),
+        );
+        assert_eq!(bench.commit_in(1, commit), codes.0);
         let expected = match is_valid {
             true => (ErrorCode::None, ErrorCode::None),
             false => (ErrorCode::StaleMemberEpoch, ErrorCode::IllegalGeneration),

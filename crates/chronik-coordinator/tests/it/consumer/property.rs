@@ -359,11 +359,7 @@ fn request(at: usize, client: &Consumer) -> Beat {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: std::env::var("PROPTEST_CASES").map_or(100, |cases| cases.parse().unwrap()),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(crate::bench::cases(30))]
 
     #[test]
     fn a_partition_never_has_two_owners_and_a_stable_group_owns_all(

@@ -1,13 +1,11 @@
 //! The stored form of consumer groups. Every later release must load this sample.
 
-use bytes::Bytes;
-use chronik_coordinator::{PatternMatch, Record};
+use chronik_coordinator::PatternMatch;
 use expect_test::{ExpectFile, expect_file};
 
 use super::migration::classic_join;
 use super::*;
 
-/// One record per line: key and value in hexadecimal, or `-` for a tombstone.
 fn sample() -> ExpectFile {
     expect_file!["records-level-1.txt"]
 }
@@ -38,37 +36,14 @@ fn write_sample() -> Bench {
 
 #[test]
 fn the_records_are_written_as_in_the_sample() {
-    let hex = |bytes: &Bytes| {
-        bytes
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    };
-    let lines = write_sample().log.into_iter().map(|record| {
-        let value = record.value.as_ref().map_or_else(|| "-".to_owned(), hex);
-        format!("{} {value}\n", hex(&record.key))
-    });
-    sample().assert_eq(&lines.collect::<String>());
-}
-
-fn load(mut bench: Bench, sample: &str) -> Bench {
-    let bytes = |hex: &str| -> Bytes {
-        let starts = (0..hex.len()).step_by(2);
-        starts
-            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-            .collect()
-    };
-    for (key, value) in sample.lines().filter_map(|line| line.split_once(' ')) {
-        let (key, value) = (bytes(key), (value != "-").then(|| bytes(value)));
-        bench.log.push(Record { key, value });
-    }
-    bench.restart();
-    bench
+    sample().assert_eq(&write_sample().log_as_hex());
 }
 
 #[test]
 fn the_sample_is_loaded() {
-    let group = load(start(Settings::default()), &sample().data()).describe();
+    let group = start(Settings::default())
+        .load_hex(&sample().data())
+        .describe();
     assert_eq!(group, write_sample().describe());
     assert_eq!((group.group_epoch, group.members.len()), (5, 2));
 }
@@ -76,7 +51,9 @@ fn the_sample_is_loaded() {
 /// Apache Kafka 4.3.1 wrote these when a librdkafka consumer joined a classic group of one member.
 #[test]
 fn the_records_of_a_migration_in_kafka_are_loaded() {
-    let group = load(Bench::new(), include_str!("records-kafka-4.3.txt")).describe();
+    let group = Bench::new()
+        .load_hex(include_str!("records-kafka-4.3.txt"))
+        .describe();
     assert_eq!(
         (group.group_state.as_str(), group.group_epoch),
         ("Stable", 2)
