@@ -91,6 +91,11 @@ impl Tally {
         self.reordered += other.reordered;
     }
 
+    /// The records that were read, without repetitions.
+    pub(crate) fn distinct(&self) -> u64 {
+        self.read - self.duplicated
+    }
+
     /// The records that came after a later one of their stream.
     pub(crate) fn reordered(&self) -> u64 {
         self.reordered

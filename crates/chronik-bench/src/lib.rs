@@ -6,7 +6,8 @@
 //! ```
 //! Keeps: a fixed rate is open loop, so latency counts from the intended send time; every run reads
 //! its topic back and counts lost, duplicated and corrupt records. Producers and consumers work on
-//! whole batches and make no allocation or system call per record, except in the `txn` workload.
+//! whole batches and make no allocation or system call per record, except in the `txn` workload
+//! and in a share group.
 //! Absent: consumer groups (consumers are assigned their partitions).
 
 mod alarm;
@@ -23,6 +24,7 @@ mod producer;
 pub mod report;
 mod router;
 mod run;
+mod share;
 mod transactions;
 
 pub use failover::Fault;

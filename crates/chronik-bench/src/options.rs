@@ -18,6 +18,8 @@ pub enum Workload {
     Produce,
     /// Consumers alone, on a topic that was filled before.
     Consume,
+    /// As [`Self::Consume`], with the members of a share group.
+    Share,
     /// The time from a producer to a consumer, at a fixed rate.
     EndToEnd,
     /// Producers, and consumers that follow them.
@@ -69,9 +71,10 @@ impl TransactionLoad {
 
 impl Workload {
     /// Every workload.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Produce,
         Self::Consume,
+        Self::Share,
         Self::EndToEnd,
         Self::Mixed,
         Self::Failover,
@@ -83,6 +86,7 @@ impl Workload {
         match self {
             Self::Produce => "produce",
             Self::Consume => "consume",
+            Self::Share => "share",
             Self::EndToEnd => "e2e",
             Self::Mixed => "mixed",
             Self::Failover => "failover",
@@ -167,7 +171,7 @@ impl Options {
                 "--max-in-flight above {IDEMPOTENT_IN_FLIGHT_MAX} requires --idempotence false"
             ));
         }
-        if i64::from(self.consumers) > i64::from(partitions) {
+        if self.workload != Workload::Share && i64::from(self.consumers) > i64::from(partitions) {
             return Err(format!(
                 "--consumers {} is more than --partitions {partitions}: a partition has one consumer",
                 self.consumers

@@ -195,7 +195,7 @@ impl Report {
 
     /// The measurements, each with the name of its row.
     pub fn measurements(&self) -> impl Iterator<Item = (&'static str, &Measurement)> {
-        let consume = if self.workload == "consume" {
+        let consume = if matches!(&*self.workload, "consume" | "share") {
             "consume"
         } else {
             "end to end"

@@ -1,7 +1,8 @@
 //! The phases of a run: connect, produce (with consumers and a fault, by workload), read back.
 //!
 //! The read-back is always a new pass from offset 0, because a consumer that followed the producers
-//! may have read a record that the broker lost afterwards. In `consume` that pass is the measurement.
+//! may have read a record that the broker lost afterwards. In `consume` and `share` that pass is the
+//! measurement.
 //! Absent: creating and deleting the topic, which the caller does. Dropping a run stops its clients.
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::producer::{Produced, Producer};
 use crate::report::{self, Failover, ReadBack, Report, Sample, Transactions};
 use crate::router::Target;
 use crate::transactions::{self, Meters, Writer};
-use crate::{Fault, Limit, Options, TransactionLoad, Workload, environment};
+use crate::{Fault, Limit, Options, TransactionLoad, Workload, environment, share};
 
 /// The timeline of a run with a duration has about this many samples.
 const SAMPLES: u32 = 100;
@@ -205,7 +206,10 @@ impl Run<'_> {
         let [written, read] = [(); 2].map(|()| context.meter(begin_ns, context.options.warmup));
         let ends = watch::Sender::new(None);
         let following = spawn_consumers(consumers, &ends, &read, Since::Send);
-        let is_filling = context.options.workload == Workload::Consume;
+        let is_filling = matches!(
+            context.options.workload,
+            Workload::Consume | Workload::Share
+        );
         let phase = Phase {
             name: if is_filling { "filling" } else { "measuring" },
             produce: Some(&written),
@@ -332,6 +336,14 @@ impl Run<'_> {
 
     async fn read_back(&mut self, ends: &watch::Sender<EndOffsets>) -> Result<Tally, String> {
         let (options, context) = (&self.context.options, &self.context);
+        if options.workload == Workload::Share {
+            let offsets = ends
+                .borrow()
+                .iter()
+                .flat_map(|ends| ends.iter())
+                .sum::<i64>();
+            return Box::pin(self.read_as_share_group(offsets.unsigned_abs())).await;
+        }
         let is_measured = options.workload == Workload::Consume;
         if is_measured && !options.warmup.is_zero() {
             // The warm-up reads the topic for its time at most; the measurement starts over.
@@ -348,6 +360,21 @@ impl Run<'_> {
         if is_measured {
             self.report.consume = meter.finish(context.now_ns());
         }
+        Ok(tally)
+    }
+
+    /// There is no warm-up pass, because a share group delivers each record once.
+    async fn read_as_share_group(&mut self, records: u64) -> Result<Tally, String> {
+        let members = share::join(&self.context).await?;
+        let meter = self.context.meter(self.context.now_ns(), Duration::ZERO);
+        let phase = Phase {
+            name: "measuring",
+            produce: None,
+            consume: Some(&meter),
+        };
+        let reading = share::read(&self.context, members, records, &meter);
+        let tally = self.observe(&phase, reading).await?;
+        self.report.consume = meter.finish(self.context.now_ns());
         Ok(tally)
     }
 

@@ -48,6 +48,7 @@ fn workload_command(workload: Workload) -> Command {
         Workload::Produce => "Measure produce throughput and latency",
         Workload::Consume => "Fill a topic, then measure how fast consumers read it",
         Workload::EndToEnd => "Measure the latency from producer to consumer at a fixed rate",
+        Workload::Share => "Fill a topic, then measure how fast a share group consumes it",
         Workload::Mixed => "Measure producers and consumers that run at the same time",
         Workload::Failover => {
             "Cause a fault under load and measure how long partitions are unavailable"

@@ -8,6 +8,7 @@ mod last;
 mod member;
 mod printer;
 mod selection;
+mod share;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 
 use self::member::Member;
 use self::printer::Printer;
+use self::share::ShareMember;
 use super::epoch::parse_time_option;
 use super::format::Format;
 use super::load_test::Signals;
@@ -37,7 +39,7 @@ pub(crate) fn command() -> Command {
             .help(help)
     };
     Command::new("consume")
-        .about("Print the records of topics, alone or as a member of a consumer group")
+        .about("Print the records of topics, alone or as a member of a consumer group or share group")
         .after_help(
             "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
              chronik consume orders                                 new records, until interrupted\n  \
@@ -46,6 +48,7 @@ pub(crate) fn command() -> Command {
              chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
              chronik consume orders --last 20 --filter 'total > 100'          the newest matches\n  \
              chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
+             chronik consume jobs --share-group workers --count 1             take one record from a queue\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
              --filter: compare fields with =, !=, <, <=, >, >=, in (...), contains or exists; combine with and, or, not. \
              Fields: customer.id, items[0].sku, $key, $value, $headers.NAME, $partition, $offset, $timestamp.\n\
@@ -64,6 +67,14 @@ pub(crate) fn command() -> Command {
                 .value_parser(NonEmptyStringValueParser::new())
                 .conflicts_with_all(["partition", "last", "to"])
                 .help("Join this consumer group, commit what is printed, and wait for new records; a start position applies only to partitions without a committed offset"),
+        )
+        .arg(
+            Arg::new("share-group")
+                .long("share-group")
+                .value_name("GROUP")
+                .value_parser(NonEmptyStringValueParser::new())
+                .conflicts_with("group")
+                .help("Join this share group and consume as from a queue: a record is accepted once it is printed, and the others are released. A new group starts at the latest offset unless its share.auto.offset.reset is set"),
         )
         .arg(flag("from-beginning", "Start at the earliest offset"))
         .arg(
@@ -225,6 +236,9 @@ struct Plan {
 
 impl Plan {
     fn new(args: &ArgMatches, now: i64) -> Result<Self, String> {
+        if let Some(group) = args.get_one::<String>("share-group") {
+            share::check_options(args, group)?;
+        }
         let time = |name| -> Result<Option<Timestamp>, String> {
             let Some(text) = args.get_one::<String>(name) else {
                 return Ok(None);
@@ -271,6 +285,35 @@ impl Plan {
     }
 }
 
+/// The membership that `--group` or `--share-group` requests.
+enum Joined {
+    Group(Box<Member>),
+    Share(Box<ShareMember>),
+}
+
+impl Joined {
+    async fn read(&mut self, printer: &mut Printer) -> Outcome {
+        match self {
+            Self::Group(member) => member.read(printer).await,
+            Self::Share(member) => member.read(printer).await,
+        }
+    }
+
+    async fn drain(&mut self, printer: &mut Printer) -> Outcome {
+        match self {
+            Self::Group(member) => member.drain(printer).await,
+            Self::Share(_) => printer.flush().await,
+        }
+    }
+
+    async fn close(self, is_printed: bool) -> Outcome {
+        match self {
+            Self::Group(member) => member.close(is_printed).await,
+            Self::Share(member) => member.close(is_printed).await,
+        }
+    }
+}
+
 async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     let mut printer = Printer::new(args, plan.count);
     let mut member = None;
@@ -279,7 +322,7 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
         None => Some(reading.await),
         Some(timeout) => tokio::time::timeout(timeout, reading).await.ok(),
     };
-    let flushed = match &member {
+    let flushed = match &mut member {
         Some((member, signals)) => tokio::select! {
             flushed = Box::pin(member.drain(&mut printer)) => flushed,
             failure = give_up_on_output(signals) => Err(failure),
@@ -330,7 +373,7 @@ async fn give_up_on_output(signals: &Signals) -> Failure {
         () = patience => {}
         () = signals.wait_for(2) => {}
     }
-    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit again";
+    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit or acknowledgement again";
     Failure::new(ExitCode::Failure, text)
 }
 
@@ -349,7 +392,7 @@ async fn read(
     args: &ArgMatches,
     plan: &Plan,
     printer: &mut Printer,
-    member: &mut Option<(Member, Signals)>,
+    member: &mut Option<(Joined, Signals)>,
 ) -> Result<&'static str, Failure> {
     const END: &str = "before the end of the topic";
     let topics = args.get_many::<String>("TOPIC").into_iter().flatten();
@@ -366,9 +409,13 @@ async fn read(
         isolation: *args.get_one("isolation-level").expect("clap has a default"),
         ..FetcherOptions::default()
     };
-    if let Some(group) = args.get_one::<String>("group") {
+    let share_group = args.get_one::<String>("share-group");
+    if let Some(group) = share_group.or_else(|| args.get_one("group")) {
         let signals = Signals::install()?;
-        let joining = Member::new(client, group, topics, plan, options);
+        let joining = match share_group {
+            Some(_) => Joined::Share(Box::new(ShareMember::new(client, group, topics))),
+            None => Joined::Group(Box::new(Member::new(client, group, topics, plan, options))),
+        };
         let (member, signals) = member.insert((joining, signals));
         return tokio::select! {
             biased;

@@ -21,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {
     Command::new("group")
-        .about("List, describe, reset and delete consumer groups")
+        .about("List, describe, reset and delete consumer, share and Streams groups")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(list::command())

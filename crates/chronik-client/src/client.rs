@@ -17,6 +17,7 @@ mod operations;
 mod producers;
 mod quotas;
 mod security_report;
+mod share_groups;
 mod status;
 mod transactions;
 mod users;

@@ -28,6 +28,7 @@ use crate::backoff::Retry;
 use crate::client::{Client, OffsetSpec};
 use crate::pool::Pool;
 use cursor::Cursor;
+pub(crate) use cursor::check_crc;
 use flight::Flight;
 
 /// How a fetcher behaves.
@@ -380,7 +381,7 @@ impl Fetcher {
             if behind || cursor.is_done() {
                 continue;
             }
-            let opened = cursor::check_crc(&header, &batch).and_then(|()| {
+            let opened = check_crc(&header, &batch).and_then(|()| {
                 // A marker is not a record, but it may be compressed: it stays closed.
                 match (header.is_control() || is_aborted) && !self.options.shows_transactions {
                     true => Ok(None),

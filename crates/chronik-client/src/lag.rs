@@ -2,6 +2,7 @@
 //!
 //! A group reads the partitions that it has committed an offset for, and those that a member owns. One
 //! without a commit counts from its log start, because the consumer's `auto.offset.reset` is unknown.
+//! A share group's lag comes from the brokers, which know the finished records after its start offset.
 //! Deleted records never count. Absent: the requests, which the callers make.
 
 use std::collections::BTreeMap;
@@ -22,15 +23,37 @@ pub struct LogBounds {
     pub end: Option<Offset>,
 }
 
+/// How far a group has read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Positions {
+    /// The committed offsets, or the start offsets of a share group.
+    pub offsets: GroupOffsets,
+    /// For a share group, the lags that the brokers report.
+    pub share_lags: Option<BTreeMap<Place, i64>>,
+}
+
+impl From<GroupOffsets> for Positions {
+    fn from(offsets: GroupOffsets) -> Self {
+        Self {
+            offsets,
+            share_lags: None,
+        }
+    }
+}
+
 /// How far a group has read one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Progress<'a> {
     /// The partition.
     pub place: Place,
-    /// The group's committed offset.
+    /// The group's committed offset, or the start offset of a share group.
     pub committed: Option<Offset>,
-    /// The member that owns the partition.
-    pub member: Option<&'a GroupMember>,
+    /// The members that read the partition; only a share group has several.
+    pub members: Vec<&'a GroupMember>,
+    /// Whether the group is a share group.
+    pub is_shared: bool,
+    /// The lag of a share group, if the brokers report it.
+    pub reported_lag: Option<i64>,
     /// `None` if the partition does not exist, or the user may not describe it.
     pub bounds: Option<LogBounds>,
 }
@@ -43,11 +66,19 @@ impl Progress<'_> {
 
     /// The lag as Kafka's tools show it: negative if the committed offset is beyond the end.
     pub fn lag(&self) -> Option<i64> {
+        if self.reported_lag.is_some() || self.is_unstarted() {
+            return self.reported_lag;
+        }
         let end = self.end()?;
         // The start is requested separately, so it may be ahead of the end.
         let start = self.bounds?.start.map(|start| start.min(end));
         let next = self.committed.max(start)?;
         Some(end.get().saturating_sub(next.get()))
+    }
+
+    /// A share group gets its start offset with the first fetch, and has no lag before.
+    fn is_unstarted(&self) -> bool {
+        self.is_shared && self.committed.is_none()
     }
 
     /// The records that the group has not read; never negative.
@@ -57,18 +88,28 @@ impl Progress<'_> {
 }
 
 /// The partitions that a group reads, in order and without their bounds.
-pub fn partitions<'a>(offsets: &GroupOffsets, members: &'a [GroupMember]) -> Vec<Progress<'a>> {
+pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<Progress<'a>> {
+    let Positions {
+        offsets,
+        share_lags,
+    } = positions;
     let mut owners = BTreeMap::new();
-    owners.extend(offsets.keys().map(|place| (place.clone(), None)));
+    owners.extend(offsets.keys().map(|place| (place.clone(), Vec::new())));
     for member in members {
         for (topic, ids) in &member.assigned {
-            owners.extend(ids.iter().map(|id| ((topic.clone(), *id), Some(member))));
+            for id in ids {
+                owners.entry((topic.clone(), *id)).or_default().push(member);
+            }
         }
     }
-    let progress = |(place, member)| Progress {
+    let progress = |(place, members)| Progress {
         committed: offsets.get(&place).copied(),
+        is_shared: share_lags.is_some(),
+        reported_lag: share_lags
+            .as_ref()
+            .and_then(|lags| lags.get(&place).copied()),
         place,
-        member,
+        members,
         bounds: None,
     };
     owners.into_iter().map(progress).collect()
@@ -83,7 +124,9 @@ pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<Place, LogB
 
 /// The unread records of a group; `None` if those of an existing partition are unknown.
 pub fn total(partitions: &[Progress<'_>]) -> Option<i64> {
-    let mut existing = partitions.iter().filter(|one| one.bounds.is_some());
+    let mut existing = partitions
+        .iter()
+        .filter(|one| one.bounds.is_some() && !one.is_unstarted());
     existing.try_fold(0_i64, |sum, one| Some(sum.saturating_add(one.unread()?)))
 }
 
@@ -117,7 +160,9 @@ mod tests {
             let progress = Progress {
                 place: place(0),
                 committed: committed.map(Offset::new),
-                member: None,
+                members: Vec::new(),
+                is_shared: false,
+                reported_lag: None,
                 bounds: Some(bounds(start, end)),
             };
             assert_eq!(progress.lag(), expected, "{progress:?}");
@@ -134,7 +179,7 @@ mod tests {
             assigned: [("t".to_owned(), [0, 1, 9].map(PartitionId::new).into())].into(),
         }];
         let offsets = [(0, 6), (2, 99)].map(|(id, at)| (place(id), Offset::new(at)));
-        let mut read = partitions(&offsets.into(), &members);
+        let mut read = partitions(&GroupOffsets::from(offsets).into(), &members);
         let mut known =
             BTreeMap::from([0, 1, 2, 3].map(|id| (place(id), bounds(Some(0), Some(10)))));
         set_bounds(&mut read, &known);
@@ -142,5 +187,14 @@ mod tests {
         known.insert(place(1), LogBounds::default());
         set_bounds(&mut read, &known);
         assert_eq!(total(&read), None);
+
+        let shared = Positions {
+            offsets: [(place(0), Offset::new(6))].into(),
+            share_lags: Some([(place(0), 1)].into()),
+        };
+        let members = [members[0].clone(), members[0].clone()];
+        let mut read = partitions(&shared, &members);
+        set_bounds(&mut read, &known);
+        assert_eq!((total(&read), read[0].members.len()), (Some(1), 2));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! [`Connection`] speaks to one node, [`Client`] to a cluster; [`Producer`], [`TransactionalProducer`]
 //! and [`Fetcher`] write and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
-//! under simulation, and nothing here depends on hash order, or on a random number outside TLS and SCRAM.
+//! under simulation, and nothing here depends on hash order, or on a random number outside TLS, SCRAM
+//! and the member id of a [`ShareConsumer`].
 //! Keeps I14 towards the server: frames, arrays and uncompressed batches are bounded.
 //! [`Membership`] has the requests of a group member. Absent: a consumer that rebalances by itself.
 
@@ -20,6 +21,7 @@ mod metadata;
 mod pool;
 mod producer;
 mod security;
+mod share;
 mod transactional;
 
 pub use client::{AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials};
@@ -53,6 +55,7 @@ pub use producer::{
 pub use security::{
     Sasl, ScramMechanism, Secret, Security, SecurityError, TokenError, TokenSource,
 };
+pub use share::{Acquire, ShareConsumer};
 pub use transactional::{
     GroupMetadata, TransactionError, TransactionErrorKind, TransactionOptions,
     TransactionalProducer,

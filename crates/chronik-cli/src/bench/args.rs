@@ -61,7 +61,7 @@ pub(super) fn of(workload: Workload) -> Vec<Arg> {
 fn load(workload: Workload) -> Vec<Arg> {
     let (default_rate, default_duration) = match workload {
         Workload::Produce | Workload::Mixed | Workload::Transactions(_) => ("max", "10s"),
-        Workload::Consume => ("max", "5s"),
+        Workload::Consume | Workload::Share => ("max", "5s"),
         Workload::EndToEnd => ("5000", "10s"),
         Workload::Failover => ("1000", "20s"),
     };
@@ -94,7 +94,10 @@ fn load(workload: Workload) -> Vec<Arg> {
         option(
             "consumers",
             "N",
-            "Number of consumers, which divide the partitions; they also do the read-back",
+            match workload {
+ Workload::Share => "Number of members of the share group, which may exceed the partitions; they also do the read-back",
+ _ => "Number of consumers, which divide the partitions; they also do the read-back",
+},
         )
         .default_value("1")
         .value_parser(clients()),
@@ -161,7 +164,7 @@ fn optional<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> 
 
 fn producer(workload: Workload) -> [Arg; 10] {
     let (linger, request_timeout) = match workload {
-        Workload::Produce | Workload::Consume | Workload::Mixed => ("5ms", "30s"),
+        Workload::Produce | Workload::Consume | Workload::Share | Workload::Mixed => ("5ms", "30s"),
         Workload::EndToEnd | Workload::Transactions(_) => ("0ms", "30s"),
         Workload::Failover => ("0ms", "5s"),
     };

@@ -76,6 +76,11 @@ impl Printer {
         self.limit.is_some_and(|limit| self.printed >= limit)
     }
 
+    /// How many records are left of `--count`.
+    pub(super) fn remaining(&self) -> Option<u64> {
+        self.limit.map(|limit| limit.saturating_sub(self.printed))
+    }
+
     /// Adds a record to the buffer, if it matches.
     pub(super) fn print(&mut self, record: &FetchedRecord) -> Outcome {
         if !self.selection.matches(record) {

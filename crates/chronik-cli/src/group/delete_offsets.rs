@@ -1,4 +1,5 @@
-//! `chronik group delete-offsets`: deletes a group's committed offsets for one topic, with OffsetDelete.
+//! `chronik group delete-offsets`: deletes a group's committed offsets for one topic, with OffsetDelete,
+//! or the state of a share group, with DeleteShareGroupOffsets.
 //!
 //! It prints the deleted offsets, with which `reset-offsets` can restore them.
 
@@ -37,8 +38,16 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let (group, scope): (_, String) = (name(args), value(args, "topic"));
     let (topic, chosen) = parse_scope(&scope)?;
     let client = cluster::connect(args).await?;
-    let offsets = client.group_offsets(&group).await;
-    let mut offsets = offsets.map_err(cluster::explain)?;
+    let described = client.describe_group(&group).await;
+    let described = described.map_err(cluster::explain)?;
+    let is_shared = described.is_share_group();
+    if is_shared && chosen.is_some() {
+        return Err(failure(format!(
+            "group {group} is a share group, whose offsets can be deleted only for a whole topic: pass --topic {topic}"
+        )));
+    }
+    let positions = client.group_positions(&described).await;
+    let mut offsets = positions.map_err(cluster::explain)?.offsets;
     offsets
         .retain(|(of, id), _| *of == topic && chosen.as_ref().is_none_or(|ids| ids.contains(id)));
     if offsets.is_empty() {
@@ -49,8 +58,14 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run {
         let ids: Vec<_> = offsets.keys().map(|(_, id)| *id).collect();
-        let deleted = client.delete_group_offsets(&group, &topic, &ids).await;
+        let deleted = match is_shared {
+            true => client.delete_share_group_offsets(&group, &topic).await,
+            false => client.delete_group_offsets(&group, &topic, &ids).await,
+        };
         deleted.map_err(|error| match error.code() {
+            Some(ErrorCode::NonEmptyGroup) if is_shared => {
+                failure(format!("group {group} has active members: stop them first"))
+            }
             Some(ErrorCode::GroupSubscribedToTopic | ErrorCode::NonEmptyGroup) => failure(format!(
                 "group {group} has active members that may read {topic}: stop them, or remove the topic from their subscription"
             )),

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::lag::{self, Progress};
-use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, GroupOffsets};
+use chronik_client::lag::{self, Positions, Progress};
+use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember};
 use chronik_io::ExitCode;
 use chronik_types::{CollectBTree, Offset};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -49,8 +49,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let group = name(args);
     let client = cluster::connect(args).await?;
     let described = client.describe_group(&group).await.map_err(explain)?;
-    let offsets = client.group_offsets(&group).await.map_err(explain)?;
-    if described.state == "Dead" && offsets.is_empty() {
+    let positions = client.group_positions(&described).await.map_err(explain)?;
+    if described.state == "Dead" && positions.offsets.is_empty() {
         return Err(Failure::new(ExitCode::Failure, missing(&group)));
     }
     let [state, with_members, with_events] =
@@ -59,7 +59,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let shown = Shown {
         members: (is_whole || with_members || with_events).then_some(&described.members[..]),
         rows: match is_whole {
-            true => Some(rows(&client, &described, &offsets).await),
+            true => Some(rows(&client, &described, &positions).await),
             false => None,
         },
         events: match with_events {
@@ -79,9 +79,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 async fn rows<'a>(
     client: &Client,
     described: &'a DescribedGroup,
-    offsets: &GroupOffsets,
+    positions: &Positions,
 ) -> Vec<Progress<'a>> {
-    let mut rows = lag::partitions(offsets, &described.members);
+    let mut rows = lag::partitions(positions, &described.members);
     let places = rows.iter().map(|row| row.place.clone()).collect_btree();
     let bounds = client.log_bounds(places, ANSWER_MAX).await;
     lag::set_bounds(&mut rows, &bounds);
@@ -127,7 +127,8 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
                 "offset": row.committed.map(Offset::get),
                 "end": row.end().map(Offset::get),
                 "lag": row.lag(),
-                "member": row.member.map(|member| &member.id),
+                "member": row.members.first().map(|member| &member.id),
+                "members": member_ids(row),
             })
         });
         page["partitions"] = rows.collect::<Vec<_>>().into();
@@ -151,10 +152,16 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         "Dead" => "Empty",
         state => state,
     };
+    let kind = described.group_type.as_str();
     let protocol = match described.protocol.as_str() {
-        "" => String::new(),
-        assignor if described.group_type == "consumer" => {
-            format!(", type consumer, assignor {}", printable(assignor))
+        "" if kind == "classic" => String::new(),
+        "" => format!(", type {}", printable(kind)),
+        assignor if kind != "classic" => {
+            format!(
+                ", type {}, assignor {}",
+                printable(kind),
+                printable(assignor)
+            )
         }
         protocol => format!(", protocol {}", printable(protocol)),
     };
@@ -173,7 +180,7 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
     }
     if let Some(rows) = shown.rows.as_ref().filter(|rows| !rows.is_empty()) {
         out.line("")?;
-        out.line(&table_of_partitions(rows))?;
+        out.line(&table_of_partitions(rows, described.is_share_group()))?;
         if rows
             .iter()
             .any(|row| row.committed.is_none() && row.lag() > Some(0))
@@ -217,7 +224,11 @@ fn table_of_members(members: &[GroupMember]) -> String {
     table(&header, &[4], members)
 }
 
-fn table_of_partitions(rows: &[Progress<'_>]) -> String {
+fn member_ids<'a>(row: &Progress<'a>) -> Vec<&'a str> {
+    row.members.iter().map(|member| &*member.id).collect()
+}
+
+fn table_of_partitions(rows: &[Progress<'_>], is_shared: bool) -> String {
     let rows = rows.iter().map(|row| {
         let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
         vec![
@@ -226,17 +237,14 @@ fn table_of_partitions(rows: &[Progress<'_>]) -> String {
             or_dash(number(row.committed)),
             or_dash(number(row.end())),
             or_dash(row.lag().map(|lag| lag.to_string())),
-            or_dash(row.member.map(|member| member.id.clone())),
+            or_dash((!row.members.is_empty()).then(|| member_ids(row).join(","))),
         ]
     });
-    let header = [
-        "TOPIC",
-        "PARTITION",
-        "CURRENT OFFSET",
-        "END OFFSET",
-        "LAG",
-        "MEMBER",
-    ];
+    let (offset, members) = match is_shared {
+        true => ("START OFFSET", "MEMBERS"),
+        false => ("CURRENT OFFSET", "MEMBER"),
+    };
+    let header = ["TOPIC", "PARTITION", offset, "END OFFSET", "LAG", members];
     table(&header, &[1, 2, 3, 4], rows)
 }
 
@@ -276,7 +284,9 @@ mod tests {
         Progress {
             place: (topic.to_owned(), PartitionId::new(id)),
             committed: committed.map(Offset::new),
-            member: None,
+            members: Vec::new(),
+            is_shared: false,
+            reported_lag: None,
             bounds: Some(LogBounds {
                 start: None,
                 end: end.map(Offset::new),

@@ -12,7 +12,7 @@ use super::{ANSWER_MAX, json_flag};
 
 pub(super) fn command() -> Command {
     Command::new("list")
-        .about("List consumer groups with their lag")
+        .about("List groups with their type and lag")
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }

@@ -22,7 +22,7 @@ use cluster::explain;
 
 pub(super) fn command() -> Command {
     Command::new("reset-offsets")
-        .about("Reset committed offsets (dry run by default)")
+        .about("Reset committed offsets, or a share group's start offsets (dry run by default)")
         .after_help(
             "Example: chronik group reset-offsets billing --topic orders --to earliest --execute",
         )

@@ -8,13 +8,14 @@ use std::time::Duration;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Request, Str};
-use chronik_types::NodeId;
+use chronik_types::{GroupProtocol, NodeId};
 use tokio::task::JoinSet;
 
 use super::groups::{BY_NAME_MAX, DESCRIBE_MAX, all_offsets_of, committed, described};
-use super::{Client, DescribedGroup, GroupOffsets, ListedGroup};
+use super::share_groups::{offsets_request, positions};
+use super::{Client, DescribedGroup, ListedGroup};
 use crate::ClientError;
-use crate::lag::{self, Progress};
+use crate::lag::{self, Positions, Progress};
 
 /// The most groups in one request to a coordinator, which bounds its response.
 const GROUPS_PER_REQUEST: usize = 500;
@@ -24,8 +25,8 @@ const GROUPS_PER_REQUEST: usize = 500;
 pub struct GroupStates {
     /// The members and events of each group.
     pub described: BTreeMap<String, DescribedGroup>,
-    /// The committed offsets of each group.
-    pub offsets: BTreeMap<String, GroupOffsets>,
+    /// How far each group has read.
+    pub offsets: BTreeMap<String, Positions>,
     /// The coordinators that did not respond.
     pub failures: BTreeMap<NodeId, ClientError>,
 }
@@ -46,17 +47,22 @@ impl Client {
         timeout: Duration,
     ) -> BoxFuture<'a, GroupStates> {
         Box::pin(async move {
-            let mut by_coordinator = BTreeMap::<NodeId, Vec<Str>>::new();
+            let mut by_coordinator = BTreeMap::<(NodeId, bool), Vec<Str>>::new();
             for group in groups {
-                let names = by_coordinator.entry(group.coordinator).or_default();
+                let is_share = group.group_type == GroupProtocol::Share.name();
+                let names = by_coordinator
+                    .entry((group.coordinator, is_share))
+                    .or_default();
                 names.push(group.group.as_str().into());
             }
             let mut pending = JoinSet::new();
-            for (node, names) in by_coordinator {
+            for ((node, is_share), names) in by_coordinator {
                 let client = self.clone();
                 pending.spawn(async move {
                     let mut states = GroupStates::default();
-                    let read = client.read_states(node, &names, timeout, &mut states).await;
+                    let read = client
+                        .read_states(node, &names, is_share, timeout, &mut states)
+                        .await;
                     states
                         .failures
                         .extend(read.err().map(|error| (node, error)));
@@ -77,6 +83,7 @@ impl Client {
         &self,
         node: NodeId,
         names: &[Str],
+        is_share: bool,
         timeout: Duration,
         states: &mut GroupStates,
     ) -> Result<(), ClientError> {
@@ -97,6 +104,15 @@ impl Client {
                     states.described.insert(group.group.clone(), group);
                 }
             }
+            if is_share {
+                let request = offsets_request(names);
+                for group in self.call_within(&addr, &request, 1, timeout).await?.groups {
+                    if let Ok(positions) = positions(&group) {
+                        states.offsets.insert(group.group_id.to_string(), positions);
+                    }
+                }
+                continue;
+            }
             let request = m::OffsetFetchRequest {
                 groups: names.iter().cloned().map(all_offsets_of).collect(),
                 ..Default::default()
@@ -104,7 +120,9 @@ impl Client {
             let response = self.call_within(&addr, &request, BY_NAME_MAX, timeout);
             for group in response.await?.groups {
                 if let Ok(offsets) = committed(&group) {
-                    states.offsets.insert(group.group_id.to_string(), offsets);
+                    states
+                        .offsets
+                        .insert(group.group_id.to_string(), offsets.into());
                 }
             }
         }

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Limits, Str, as_classic_description, decode_assignment};
-use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionId, Timestamp};
+use chronik_types::{
+    CollectBTree, ErrorCode, GroupProtocol, NodeId, Offset, PartitionId, Timestamp,
+};
 
 use super::Client;
 use super::admin::first;
@@ -29,7 +31,7 @@ pub struct ListedGroup {
     pub state: String,
     /// What it is about: `consumer`, `connect`; empty of a group that only has offsets.
     pub protocol_type: String,
-    /// How its members are assigned partitions: `classic`, or `consumer` for KIP-848; empty of a
+    /// How its members are assigned partitions: `classic`, `consumer`, `share` or `streams`; empty of a
     /// server that does not say.
     pub group_type: String,
     /// The node that listed it.
@@ -60,7 +62,7 @@ pub struct DescribedGroup {
     pub state: String,
     /// What it is about.
     pub protocol_type: String,
-    /// `classic`, or `consumer` for KIP-848.
+    /// `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
     /// The protocol its members agreed on, such as an assignor.
     pub protocol: String,
@@ -71,6 +73,13 @@ pub struct DescribedGroup {
     /// What happened to it lately, the oldest first; `None` of a coordinator that does not tell: a
     /// Kafka's.
     pub events: Option<Vec<GroupEvent>>,
+}
+
+impl DescribedGroup {
+    /// Whether it has start offsets in place of committed offsets, and members that share partitions.
+    pub fn is_share_group(&self) -> bool {
+        self.group_type == GroupProtocol::Share.name()
+    }
 }
 
 /// Something that happened to a group.
@@ -147,14 +156,15 @@ impl Client {
                     Ok(described)
                 })
                 .await?;
-            // Apache Kafka reports a consumer group as dead here; Chronik does not, with `include_events`.
-            let found = match found.group_state == "Dead" && found.events.is_none() {
-                true => self
-                    .describe_consumer_group(&coordinator, group)
-                    .await?
-                    .unwrap_or(found),
-                false => found,
-            };
+            // Apache Kafka reports groups of other types as dead here; Chronik does not, with `include_events`.
+            if found.group_state == "Dead" && found.events.is_none() {
+                if let Some(found) = self.describe_consumer_group(&coordinator, group).await? {
+                    return Ok(described(found, coordinator));
+                }
+                if let Some(found) = self.describe_share_group(&coordinator, group).await? {
+                    return Ok(found);
+                }
+            }
             Ok(described(found, coordinator))
         })
     }
@@ -188,7 +198,7 @@ impl Client {
             }
             ClientError::check(api, group, code, message)?;
             Ok(Some(as_classic_description(
-                chronik_types::GroupProtocol::Consumer,
+                GroupProtocol::Consumer,
                 described,
                 |_| true,
             )))
@@ -228,7 +238,7 @@ impl Client {
         Ok(fetched.await?.1)
     }
 
-    /// Sets committed offsets of a group that has no members.
+    /// Sets committed offsets of a group that has no members, or the start offsets of a share group.
     pub fn set_group_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -259,7 +269,7 @@ impl Client {
                 topics: topics.collect(),
                 ..Default::default()
             };
-            self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
+            let committed = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
                 for topic in response.topics {
                     for part in topic.partitions {
                         let subject = format!("{}-{}", topic.name, part.partition_index);
@@ -267,9 +277,14 @@ impl Client {
                     }
                 }
                 Ok(())
-            })
-            .await
-            .map(|_| ())
+            });
+            match committed.await {
+                // A commit without a generation creates a missing group, so this one is a share group.
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                    self.set_share_group_offsets(group, offsets).await
+                }
+                done => done.map(drop),
+            }
         })
     }
 
@@ -324,7 +339,9 @@ pub(super) fn described(
     group: m::describe_groups_response::DescribedGroup,
     coordinator: String,
 ) -> DescribedGroup {
-    let is_consumers = group.protocol_type.as_str() == "consumer";
+    let protocol_type = group.protocol_type.as_str();
+    let is_consumers = protocol_type == "consumer"
+        || (protocol_type == group.group_type.as_str() && !protocol_type.is_empty());
     let members = group.members.into_iter().map(|member| GroupMember {
         id: member.member_id.to_string(),
         instance: member.group_instance_id.map(|id| id.to_string()),

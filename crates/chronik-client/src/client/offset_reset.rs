@@ -60,7 +60,8 @@ impl Client {
         target: ResetTarget,
     ) -> BoxFuture<'a, Result<ResetPlan, ClientError>> {
         Box::pin(async move {
-            let committed = self.group_offsets(group).await?;
+            let described = self.describe_group(group).await?;
+            let committed = self.group_positions(&described).await?.offsets;
             let mut plan = ResetPlan::default();
             let mut wanted = Partitions::new();
             match scope {

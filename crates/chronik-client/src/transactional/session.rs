@@ -83,7 +83,6 @@ impl Session {
             m::add_partitions_to_txn_request::AddPartitionsToTxnTopic {
                 name: name.into(),
                 partitions,
-                ..Default::default()
             }
         });
         let request = m::AddPartitionsToTxnRequest {

@@ -33,7 +33,7 @@ struct Row<'a> {
     /// Whether the group has read up to the first record of an open transaction.
     is_held: bool,
     lag: Option<i64>,
-    member: Option<&'a GroupMember>,
+    members: Vec<&'a GroupMember>,
 }
 
 pub(in crate::api) async fn describe(call: &Call) -> Outcome {
@@ -46,8 +46,8 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         );
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     }
-    let offsets = cluster.client.group_offsets(&name).await?;
-    let mut read = lag::partitions(&offsets, &group.members);
+    let positions = cluster.client.group_positions(&group).await?;
+    let mut read = lag::partitions(&positions, &group.members);
     let names = topic_names(read.iter());
     let topics = cluster.topics(&names).await?;
     let mut unavailable = Unavailable::default();
@@ -72,7 +72,8 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
             "high_watermark": row.end,
             "lag": row.lag,
             "lag_ms": if row.lag == Some(0) { Some(0) } else { waited },
-            "member_id": row.member.map(|member| &member.id),
+            "member_id": row.members.first().map(|member| &member.id),
+            "member_ids": row.members.iter().map(|member| &*member.id).collect::<Value>(),
         })
     });
     let members = group.members.iter().map(|member| {
@@ -115,7 +116,7 @@ fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<Place, i64>) -> Row<'a> {
         place: progress.place,
         committed,
         end,
-        member: progress.member,
+        members: progress.members,
     }
 }
 
@@ -132,12 +133,14 @@ async fn oldest_unread(call: &Call, rows: &[Row<'_>]) -> Result<BTreeMap<Place, 
     let mut ranges = Vec::new();
     for row in lagging {
         let may_read = (operations.get(&row.place.0)).is_some_and(|all| all.contains(&"READ"));
-        if let Some((end, lag)) = row.end.zip(row.lag).filter(|_| may_read) {
+        // A share group's lag leaves out finished records, so it does not give the position.
+        let next = row.committed.map(Offset::get).max(row.start);
+        if let Some((next, end)) = next.zip(row.end).filter(|_| may_read) {
             ranges.push(PartitionRange {
                 topic: row.place.0.clone(),
                 partition: row.place.1,
-                start: Start::Offset(Offset::new(end - lag)),
-                stop: Stop::Offset(Offset::new(end.min(end - lag + TIMED_OFFSETS))),
+                start: Start::Offset(Offset::new(next)),
+                stop: Stop::Offset(Offset::new(end.min(next + TIMED_OFFSETS))),
             });
         }
     }
@@ -186,6 +189,9 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
         let text =
             format!("The group is rebalancing, which pauses the partitions that move.{last_event}");
         find("rebalancing", text, None);
+    } else if group.state == "NotReady" {
+        let text = "The Streams group is not ready: a source topic or an internal topic is missing or has the wrong number of partitions.";
+        find("not_ready", text.to_owned(), None);
     } else if group.members.is_empty() && rows.iter().any(|row| row.lag > Some(0)) {
         let text = format!(
             "The group has no members: its consumers are stopped, or assign partitions themselves.{last_event}"
@@ -209,8 +215,8 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
             "no member is assigned, so the lag grows",
             &|row| {
                 is_stable
-                    && group.protocol_type == "consumer"
-                    && row.member.is_none()
+                    && matches!(&*group.protocol_type, "consumer" | "share" | "streams")
+                    && row.members.is_empty()
                     && row.lag > Some(0)
             },
         ),
@@ -227,7 +233,7 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
         (
             "no_commit",
             "the assigned member has never committed an offset, so the lag counts all records",
-            &|row| row.committed.is_none() && row.end > row.start,
+            &|row| !group.is_share_group() && row.committed.is_none() && row.end > row.start,
         ),
     ];
     for (cause, text, applies) in checks {
@@ -280,7 +286,7 @@ mod tests {
                 end: Some(9),
                 is_held: false,
                 lag: Some(4),
-                member: Some(&member),
+                members: vec![&member],
             };
             change(&mut row);
             let findings = findings(&group, &[row]);
@@ -288,14 +294,14 @@ mod tests {
             causes.collect::<Vec<_>>().join(",")
         };
         assert_eq!(causes("Stable", |_| {}), "");
-        assert_eq!(causes("Empty", |row| row.member = None), "no_members");
+        assert_eq!(causes("Empty", |row| row.members.clear()), "no_members");
         assert_eq!(causes("Empty", |row| row.lag = Some(0)), "");
         assert_eq!(
-            causes("PreparingRebalance", |row| row.member = None),
+            causes("PreparingRebalance", |row| row.members.clear()),
             "rebalancing"
         );
         assert_eq!(causes("Reconciling", |_| {}), "rebalancing");
-        assert_eq!(causes("Stable", |row| row.member = None), "unassigned");
+        assert_eq!(causes("Stable", |row| row.members.clear()), "unassigned");
         assert_eq!(causes("Stable", |row| row.end = None), "offline");
         assert_eq!(
             causes("Stable", |row| row.is_held = true),

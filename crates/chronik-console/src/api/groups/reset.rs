@@ -93,11 +93,18 @@ pub(in crate::api) async fn set_offsets(call: &Call) -> Outcome {
     }
     match call.cluster.client.set_group_offsets(&name, &offsets).await {
         Ok(()) => Ok(json!({})),
-        Err(error) if error.code() == Some(ErrorCode::UnknownMemberId) => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            ErrorCode::NonEmptyGroup.name(),
-            "the group has members; stop its consumers first",
-        )),
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)
+            ) =>
+        {
+            Err(ApiError::new(
+                StatusCode::CONFLICT,
+                ErrorCode::NonEmptyGroup.name(),
+                "the group has members; stop its consumers first",
+            ))
+        }
         Err(error) => Err(error.into()),
     }
 }

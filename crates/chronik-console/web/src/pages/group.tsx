@@ -18,6 +18,17 @@ import { GroupState } from "./groups";
 
 export type Group = Response<"GET /group">;
 
+const KINDS: Record<string, string> = {
+  consumer: "consumer protocol (KIP-848)",
+  share: "share group (KIP-932)",
+  streams: "Streams group (KIP-1071)",
+};
+
+/** The members that read a partition; only a share group has several. */
+function readers(row: { member_id: string | null; member_ids?: string[] }): string[] {
+  return row.member_ids ?? [];
+}
+
 export function GroupPage({ name }: { name: string }): JSX.Element {
   const query = useQuery("GET /group", 2000, { name });
   const group = query.data;
@@ -31,7 +42,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
     location.hash = href(["groups"]);
     return `Deleted group ${name}`;
   };
-  const kind = group?.type === "consumer" ? "consumer protocol (KIP-848)" : group?.protocol_type;
+  const kind = group && (KINDS[group.type] ?? group.protocol_type);
   const about = group && [kind, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
   return (
     <>
@@ -57,7 +68,11 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
               refusal={refusal}
               submit={remove}
             >
-              <p>Its committed offsets are deleted. Its consumers will start where their auto.offset.reset says.</p>
+              <p>
+                {group.type === "share"
+                  ? "Its start offsets and delivery state are deleted. It will start where share.auto.offset.reset says."
+                  : "Its committed offsets are deleted. Its consumers will start where their auto.offset.reset says."}
+              </p>
             </Action>
             <ResetOffsets group={group} refusal={refusal} onReset={query.reload} />
           </>
@@ -146,11 +161,17 @@ function Figures({ group, samples: live }: { group: Group; samples: Sample[] }):
 function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
   const highest = group.partitions.reduce((highest, row) => Math.max(highest, row.lag ?? 0), 100);
   const clients = new Map(group.members.map((member) => [member.id, member.client_id || member.id]));
+  const client = (id: string): string => clients.get(id) ?? id;
+  const isShared = group.type === "share";
   return [
     PARTITION,
-    { label: "Member", kind: "wide", value: (row) => clients.get(row.member_id ?? "") ?? null },
     {
-      label: "Committed",
+      label: isShared ? "Members" : "Member",
+      kind: "wide",
+      value: (row) => readers(row).map(client).join(", ") || null,
+    },
+    {
+      label: isShared ? "Start offset" : "Committed",
       kind: "number",
       value: (row) => row.committed_offset,
       cell: ({ topic, partition, committed_offset: offset }) =>
@@ -184,7 +205,7 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
 }
 
 function memberColumns(group: Group): Column<Group["members"][number]>[] {
-  const owned = (id: string): Group["partitions"] => group.partitions.filter((row) => row.member_id === id);
+  const owned = (id: string): Group["partitions"] => group.partitions.filter((row) => readers(row).includes(id));
   return [
     {
       label: "Client",

@@ -12,7 +12,7 @@ import { RebalanceBadge, rebalancesOften } from "./group/rebalances";
 
 type Group = Item<"GET /groups">;
 
-const REBALANCING = /Rebalance$|^Assigning$|^Reconciling$/;
+const REBALANCING = /Rebalance$|^Assigning$|^Reconciling$|^NotReady$/;
 
 export function GroupState({ state }: { state: string }): JSX.Element {
   return <Badge tone={state === "Stable" ? "good" : REBALANCING.test(state) ? "warn" : "plain"}>{state}</Badge>;
@@ -66,6 +66,7 @@ const COLUMNS: Column<Group>[] = [
       </>
     ),
   },
+  { label: "Type", value: (group) => group.protocol_type || null },
   { label: "Members", kind: "number", value: (group) => group.members },
   { label: "Coordinator", kind: "number", value: (group) => group.coordinator },
 ];
@@ -80,7 +81,7 @@ export function GroupTable({ query }: { query: Query<Response<"GET /groups">> })
         <Table
           rows={items.toSorted((a, b) => Number(rebalancesOften(b)) - Number(rebalancesOften(a)))}
           columns={COLUMNS}
-          text={(group) => `${group.name} ${group.state} ${group.topics.join(" ")}`}
+          text={(group) => `${group.name} ${group.state} ${group.protocol_type} ${group.topics.join(" ")}`}
           empty={empty}
         />
       )}

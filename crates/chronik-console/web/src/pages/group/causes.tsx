@@ -13,7 +13,7 @@ import type { Group } from "../group";
 type Row = Group["partitions"][number];
 
 /** With one of these findings, consumers that make no progress are not at fault. */
-const BLOCKING = ["rebalancing", "no_members", "offline", "open_transaction"];
+const BLOCKING = ["rebalancing", "not_ready", "no_members", "offline", "open_transaction"];
 const STALL_MS_MIN = 15_000;
 
 /** Consumers commit every five seconds by default, so rates are taken over a longer time. */

@@ -1,0 +1,126 @@
+//! `--share-group`: consuming topics as a queue (KIP-932).
+//!
+//! A record is accepted only after it has been written to standard output and flushed, so it may be
+//! printed twice. A record that was acquired but not printed is released.
+
+use std::time::Duration;
+
+use chronik_client::{Acquire, Client, ClientError, ShareConsumer};
+use chronik_types::ErrorCode;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+use super::super::cluster::{explain, words};
+use super::super::load_test::failure;
+use super::super::output::note;
+use super::super::{Failure, Outcome};
+use super::printer::Printer;
+
+/// Kafka's default `max.poll.records`.
+const RECORDS_PER_POLL: u32 = 500;
+/// For the last acknowledgements, and again for leaving.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct ShareMember {
+    consumer: ShareConsumer,
+    group: String,
+    /// The records of the last poll that the printer has, and that are not accepted yet.
+    unflushed: usize,
+}
+
+impl ShareMember {
+    pub(super) fn new(client: Client, group: &str, topics: Vec<String>) -> Self {
+        Self {
+            consumer: ShareConsumer::join(client, group, topics),
+            group: group.to_owned(),
+            unflushed: 0,
+        }
+    }
+
+    /// Prints until `--count` is reached. It may be cancelled at any point.
+    pub(super) async fn read(&mut self, printer: &mut Printer) -> Outcome {
+        while !printer.is_done() {
+            let acquire = match printer.remaining() {
+                Some(count) => Acquire::AtMost(count.min(RECORDS_PER_POLL.into()) as u32),
+                None => Acquire::About(RECORDS_PER_POLL),
+            };
+            let polled = self.consumer.poll(acquire).await;
+            if let Some(error) = self.consumer.take_acknowledgement_error() {
+                note(&format!("chronik: warning: {}", not_acknowledged(&error)));
+            }
+            for record in polled.map_err(|error| self.explain(error))? {
+                if !printer.is_done() {
+                    printer.print(&record)?;
+                    self.unflushed += 1;
+                }
+            }
+            printer.flush().await?;
+            self.consumer.accept(std::mem::take(&mut self.unflushed));
+        }
+        Ok(())
+    }
+
+    /// Accepts the last records, unless the output failed, and leaves the group.
+    pub(super) async fn close(mut self, is_printed: bool) -> Outcome {
+        if is_printed && self.unflushed > 0 {
+            self.consumer.accept(self.unflushed);
+        }
+        let closed = self.consumer.close(CLOSE_TIMEOUT).await;
+        closed.map_err(|error| failure(not_acknowledged(&error)))
+    }
+
+    fn explain(&self, error: ClientError) -> Failure {
+        match (error.code(), error.root()) {
+            (Some(ErrorCode::GroupIdNotFound), _) => failure(format!(
+                "group {} exists and is not a share group: use another name, or --group for a consumer group",
+                self.group
+            )),
+            (Some(ErrorCode::UnsupportedVersion), _) | (_, ClientError::Version { .. }) => {
+                failure(format!(
+                    "share groups are not enabled in this cluster; they need the feature share.version: {}",
+                    words(&error)
+                ))
+            }
+            _ => explain(error),
+        }
+    }
+}
+
+fn not_acknowledged(error: &ClientError) -> String {
+    format!(
+        "cannot acknowledge printed records, so they may be delivered again: {}",
+        words(error)
+    )
+}
+
+/// Refuses the options that have no meaning for a queue.
+pub(super) fn check_options(args: &ArgMatches, group: &str) -> Result<(), String> {
+    let start = format!(
+        "the brokers keep its position. Before its first use, run `chronik config set --group {group} share.auto.offset.reset=earliest`; afterwards, `chronik group reset-offsets` moves it"
+    );
+    let isolation = format!(
+        "it is a setting of the group: `chronik config set --group {group} share.isolation.level=read_committed`"
+    );
+    let refused: [(&[&str], &str); 5] = [
+        (&["from-beginning", "offset", "from", "last"], &start),
+        (
+            &["to", "exit-at-end"],
+            "a queue has no end; stop with --count or --timeout",
+        ),
+        (&["partition"], "the coordinator assigns the partitions"),
+        (
+            &["filter", "search"],
+            "the records that do not match would be lost to the group",
+        ),
+        (&["isolation-level"], &isolation),
+    ];
+    for (names, reason) in refused {
+        let is_given = |name: &&&str| args.value_source(name) == Some(ValueSource::CommandLine);
+        if let Some(name) = names.iter().find(is_given) {
+            return Err(format!(
+                "--{name} cannot be used with a share group: {reason}"
+            ));
+        }
+    }
+    Ok(())
+}
